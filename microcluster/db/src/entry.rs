@@ -16,6 +16,7 @@ mod named_parameters;
 mod nesting;
 mod parameters;
 mod permissions;
+mod precondition;
 mod premise;
 mod raft_types;
 mod receipt;
@@ -56,8 +57,8 @@ pub use parameters::{InPlaceOrder, Parameters, Params};
 pub(crate) use parameters::{check_dollar_order, places};
 pub use permissions::Permissions;
 pub(crate) use permissions::TableAccess;
+pub(crate) use precondition::{Precondition, Unmet};
 pub use premise::Premise;
-pub(crate) use premise::{AccessChanged, Premises};
 pub(crate) use raft_types::{
     Applied, Command, ERA_TERMS, Entry, LeaderId, LogId, Membership, NOBODY, Snapshot, SnapshotData, SnapshotMeta,
     SnapshotSource, SnapshotStream, StoredMembership, TypeConfig, Vote,

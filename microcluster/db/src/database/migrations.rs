@@ -23,14 +23,14 @@ use crate::sql::{Pragma, begins_with, contains, left_unused};
 use crate::state::versions::feature_level::{SELECT, from_row};
 use crate::state::{APPLICATION_MARKERS, Level, ModuleVersions, SchemaCopy};
 use crate::support::internal_handle::{AsInternal, Internal};
-use crate::write::Transaction;
+use crate::write::{Fence, Transaction};
 
 pub use child_rows::ChildRows;
 pub use journal::{Journal, JournalReport};
 
 const TABLE: &str =
     "CREATE TABLE IF NOT EXISTS core_schema(kind TEXT PRIMARY KEY, version INTEGER NOT NULL) STRICT, WITHOUT ROWID";
-/// SQLite's message for the constraint that stops a script.
+/// SQLite's message for the constraint with which a script stops itself.
 const GUARDED: &str = "NOT NULL constraint failed: core_schema.version";
 /// Follows each update in a script. On its own line, because the update may end in a comment.
 const UPDATE_END: &str = "\n;\n";
@@ -287,13 +287,22 @@ impl Internal<Database> {
         let updates = upgrade.around(self.pending(&upgrade).await?);
         // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
         let texts: Option<Vec<&str>> = updates.iter().map(|update| update.internal().text()).collect();
-        match texts {
-            Some(texts) => match self.upgrader(&upgrade).internal().script(script(&upgrade, &texts)).await {
-                Ok(_) => Ok(true),
-                Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
-                Err(e) => Err(errors::in_script(e, &updates, 1 + guard(&upgrade).matches('\n').count())),
-            },
-            None => self.upgrade_by_functions(&upgrade, updates).await,
+        let Some(texts) = texts else { return self.upgrade_by_functions(&upgrade, updates).await };
+        // Another leader may have been faster, or a row may have changed.
+        let (mut upgrader, mut start) = (self.upgrader(&upgrade), format!("{TABLE};\n"));
+        let is_fenced = self.has_version(Level::EXACT_GUARDS);
+        if is_fenced {
+            let is_due = format!("({}) IS NOT TRUE", obstacle(&upgrade));
+            upgrader = upgrader.internal().fenced(Fence::new(&is_due, Vec::new(), "the upgrade is not due"));
+        } else {
+            start += &guard(&upgrade);
+        }
+        let first_line = 1 + start.matches('\n').count();
+        match upgrader.internal().script(script(start, &texts, &upgrade.to)).await {
+            Ok(_) => Ok(true),
+            Err(Error::Fenced { .. }) if is_fenced => Ok(false),
+            Err(Error::Constraint { message, .. }) if !is_fenced && message.ends_with(GUARDED) => Ok(false),
+            Err(error) => Err(errors::in_script(error, &updates, first_line)),
         }
     }
 
@@ -352,18 +361,20 @@ fn pending(connection: &Connection, lists: &[(u64, Vec<SchemaUpdate>)]) -> rusql
 }
 
 /// The updates as one script. It runs with the cluster's permissions, except between the [`APPLICATION_MARKERS`].
-fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
-    let mut script = guard(upgrade);
+fn script(mut script: String, updates: &[&str], to: &Level) -> String {
     script.extend(updates.iter().flat_map(|update| [*update, UPDATE_END]));
-    script + &arrived(&upgrade.to)
+    script + &arrived(to)
 }
 
-/// The start of the script, which fails unless the upgrade is due.
+/// A statement that violates a constraint unless the upgrade is due, so that its script changes nothing. It stands in
+/// for a fence in a cluster of 0.2.0, and in a new one, which has no table of levels yet.
 fn guard(upgrade: &Upgrade<'_>) -> String {
+    format!("INSERT INTO core_schema (kind, version) SELECT 'guard', NULL WHERE {};\n", obstacle(upgrade))
+}
+
+/// An SQL expression that is true unless the upgrade is due.
+fn obstacle(upgrade: &Upgrade<'_>) -> String {
     let Upgrade { from, to, unless, .. } = upgrade;
-    let mut script = format!("{TABLE};\n");
-    // Checked when the entry is applied, because another leader may have been faster, or a row may have changed. The
-    // NULL breaks a constraint, and then the whole script changes nothing.
     let modules = to.modules.versions().map(|(module, _)| (ModuleVersions::kind(module), from.modules.version(module)));
     let kinds = from.kinds().map(|(kind, version)| (kind.to_owned(), version)).into_iter().chain(modules);
     let elsewhere = kinds.map(|(kind, version)| {
@@ -371,11 +382,7 @@ fn guard(upgrade: &Upgrade<'_>) -> String {
         format!("coalesce((SELECT version FROM core_schema WHERE kind = '{kind}'), {first}) <> {version}")
     });
     let elsewhere: Vec<String> = elsewhere.collect();
-    script.push_str(&format!(
-        "INSERT INTO core_schema (kind, version) SELECT 'guard', NULL WHERE {} OR ({unless});\n",
-        elsewhere.join(" OR ")
-    ));
-    script
+    format!("{} OR ({unless})", elsewhere.join(" OR "))
 }
 
 /// Records the new level.
@@ -457,7 +464,7 @@ mod tests {
         let texts: Vec<&str> = updates.iter().map(|update| update.internal().text().unwrap()).collect();
         // As on the writer thread: all or nothing.
         db.execute_batch("SAVEPOINT s")?;
-        let run = db.execute_batch(&script(&upgrade, &texts));
+        let run = db.execute_batch(&script(format!("{TABLE};\n{}", guard(&upgrade)), &texts, &upgrade.to));
         db.execute_batch(if run.is_ok() { "RELEASE s" } else { "ROLLBACK TO s; RELEASE s" })?;
         run
     }
@@ -506,6 +513,21 @@ mod tests {
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.internal().upgrade(upgrade).await.unwrap());
         assert!(db.internal().has_version(Level::EXACT_GUARDS + 1));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_upgrade_that_is_not_due_changes_nothing_at_either_level() {
+        for internal in [Level::FLOOR, Level::EXACT_GUARDS] {
+            let cluster = crate::harness::Cluster::at_level(2, internal).await;
+            let (db, modules) = (cluster.db(2), &ModuleSchemas::new());
+            let from = db.read(Consistency::Linearizable, level).await.unwrap();
+            let to = Level { extensions: from.extensions + 1, ..from.clone() };
+            let finally = "CREATE TABLE once (a)";
+            let due = Upgrade { from, to, internal: &[], external: &[], modules, unless: "NULL", first: "", finally };
+            assert!(!db.internal().upgrade(Upgrade { unless: "true", ..due.clone() }).await.unwrap());
+            assert!(db.internal().upgrade(due.clone()).await.unwrap());
+            assert!(!db.internal().upgrade(due).await.unwrap(), "the cluster has left that level");
+        }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::error::Error;
 use super::shortage::{Shortage, rejection};
 
-/// The text in the error of a fence's statement if the fence's condition is false. Members of different
-/// versions compare it, and it decides whether a replica has diverged, so it must not change.
+/// The text in the error of a fence's statement, as 0.2.0 and earlier have logged it, if the fence's condition is
+/// false. It decides whether a replica has diverged, so it must not change.
 pub(crate) const CLOSED_FENCE: &str = "microcluster: closed fence";
 
 /// An error in the replicated state. The same on every member, including its message.
@@ -51,12 +51,14 @@ pub enum Failure {
     },
     /// See [`KeyReused`].
     KeyReused,
-    /// A premise of the write was false. Only in a `Body::Rejected`.
+    /// Like `Unmet`, in the entries of 0.2.0 and earlier.
     AccessChanged,
     /// The request has succeeded in its first run, and failed on this member.
     Diverged,
     /// Replaces the stored outcome of a keyed write that a restore has undone.
     Undone(Undone),
+    /// The write's precondition at this position was false. Only in a `Body::Rejected`.
+    Unmet(usize),
 }
 
 impl Failure {
@@ -90,7 +92,9 @@ impl From<Failure> for Error {
             Failure::TooManySteps { limit } => Error::TooManySteps { limit },
             // No caller waits for this response, because the origin has given up the request.
             Failure::Stale => Error::Conflict { attempts: 1 },
-            Failure::AccessChanged => Error::Busy { detail: "the caller's permissions keep changing" },
+            Failure::AccessChanged | Failure::Unmet(_) => {
+                Error::Busy { detail: "the caller's permissions keep changing" }
+            }
             Failure::Conflict => Error::Conflict { attempts: 1 },
             Failure::ResultLost => Error::ResultLost,
             Failure::TooLong { limit } => Error::TooLong { what: "the write", limit },

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::premise::Premises;
+use super::precondition::Precondition;
 use super::request::{Outcome, Request};
 use super::submission::Retired;
 use crate::support::client_key::ClientKey;
@@ -36,14 +36,14 @@ pub(crate) struct Terms {
     pub claimant: Claimant,
     /// The write runs only if these are true. Sent like the claimant.
     #[serde(skip)]
-    pub premises: Premises,
+    pub preconditions: Vec<Precondition>,
 }
 
 impl Terms {
     /// For a write without a client, which may wait for `timeout` and then execute for as long.
     pub fn anonymous(timeout: Duration) -> Terms {
-        let (client, premises) = (String::new(), Vec::new());
-        Terms { client, execution: timeout, queue: timeout, claimant: Claimant::Unknown, premises }
+        let (client, preconditions) = (String::new(), Vec::new());
+        Terms { client, execution: timeout, queue: timeout, claimant: Claimant::Unknown, preconditions }
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::statement::Statement;
 
 /// A query that returns true for as long as an authorization is certainly valid, for example because the row of its
-/// token exists. Writes carry their premises to the leader. They are never logged.
+/// token exists. A write has its premises among its preconditions.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Premise {
     pub(crate) query: Statement,
@@ -17,14 +17,6 @@ pub struct Premise {
     /// The last log index at which the query is known to be true. It counts only in the database that has noted it.
     held_at: AtomicU64,
 }
-
-/// The premises of a write.
-pub(crate) type Premises = Vec<Arc<Premise>>;
-
-/// A write has not run, because one of its premises was false.
-#[derive(Debug, thiserror::Error)]
-#[error("the caller's access has changed")]
-pub(crate) struct AccessChanged;
 
 impl Premise {
     /// A premise about the cluster's own tables. Requests that share it also share its evaluations.

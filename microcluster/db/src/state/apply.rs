@@ -83,8 +83,8 @@ pub(crate) struct Applier {
     failure: Option<Failure>,
     /// The last run of a request has failed where its first run succeeded.
     has_contradiction: bool,
-    /// Whether the cluster's level lets entries say that they have succeeded; `None` if it must be read again.
-    logs_outcomes: Option<bool>,
+    /// The cluster's internal level; `None` if it must be read again.
+    level: Option<u64>,
     /// The member whose replica this is, if it is running.
     pub node_id: Option<NodeId>,
     divergence: Option<Divergence>,
@@ -131,7 +131,7 @@ impl Applier {
             pending: None,
             failure: None,
             has_contradiction: false,
-            logs_outcomes: None,
+            level: None,
             node_id: None,
             divergence,
             on_divergence: OnDivergence::Stop,
@@ -365,7 +365,7 @@ impl Applier {
     ) -> rusqlite::Result<Result<Outcome, Failure>> {
         if request.scope == Scope::Core {
             self.access_index.raise(place.log_id.index);
-            self.logs_outcomes = None;
+            self.level = None;
         }
         self.executor.limit_steps(place.execution.is_none());
         let ran = self.executor.run(request, in_any_order)?;

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use super::virtual_time;
 use crate::harness::{Cluster, number, script};
 use crate::internal::{
-    Authorization, Denial, Premise, Requirement, Review, Revocable, SentKey, WriteForm, WriteOptions,
+    Authorization, Denial, Fence, Premise, Requirement, Review, Revocable, SentKey, WriteForm, WriteOptions,
 };
 use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Database, Error, Statement};
@@ -240,5 +240,30 @@ fn a_premise_of_one_database_is_evaluated_again_in_the_next() {
                 assert_eq!(result.is_ok(), outlives && !is_revoked, "{way:?}, {outlives}, {is_revoked}: {result:?}");
             }
         }
+    });
+}
+
+#[test]
+fn the_outcome_tells_a_false_premise_from_a_closed_fence() {
+    virtual_time::run(async || {
+        let cluster = cluster(2).await;
+        let (db, mut requests) = (cluster.db(2), Vec::new());
+        for condition in ["true", "false"] {
+            for one in [Use::Plain, Use::Closure, Use::Interactive] {
+                let reviewed = admit(&db, Some(Reviewer { is_available: true })).await;
+                requests.push((condition, one, reviewed, admit(&db, None).await));
+            }
+        }
+        cluster.db(1).internal().core().execute(REVOKE, ()).await.unwrap();
+        for (condition, one, reviewed, revoked) in requests {
+            let fenced = db.internal().fenced(Fence::new(condition, Vec::new(), "closed"));
+            let result = reviewed.scope(one.run(&fenced)).await;
+            let is_expected =
+                if condition == "true" { result.is_ok() } else { matches!(result, Err(Error::Fenced { .. })) };
+            assert!(is_expected, "{one:?} if {condition}: {result:?}");
+            let result = revoked.scope(one.run(&fenced)).await;
+            assert!(matches!(result, Err(Error::Cancelled { .. })), "{one:?} if {condition}: {result:?}");
+        }
+        assert_eq!(number(&db, COUNT).await, 3);
     });
 }

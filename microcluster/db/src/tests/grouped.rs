@@ -174,7 +174,10 @@ fn a_limit_fails_the_statement_that_crosses_it() {
         tx.commit().await.unwrap();
         assert_eq!(number(&db, "SELECT count(*) FROM history").await, 2);
 
-        // It would fit without the statement of the fence.
+        // Only for 0.2.0: it would fit without the statement of the fence.
+        let cluster = Cluster::at_level(1, crate::Level::FLOOR).await;
+        let db = cluster.db(1);
+        script(&db, SCHEMA).await.unwrap();
         let tx = db.internal().fenced(Fence::new(&format!("true{:2000}", ""), vec![], "closed")).begin().await.unwrap();
         let inserted = tx.execute("INSERT INTO history VALUES (length(?1))", (vec![0_u8; (16 << 20) - 1000],)).await;
         assert!(matches!(inserted, Err(Error::TooLarge { .. })), "{inserted:?}");

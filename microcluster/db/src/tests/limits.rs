@@ -36,7 +36,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
         let request = insertion(theirs.len() as u64 + 1, Value::Integer(2));
         let patient = Terms {
             claimant: Default::default(),
-            premises: Vec::new(),
+            preconditions: Vec::new(),
             client: String::new(),
             execution: Duration::from_secs(60),
             queue: Duration::from_secs(600),

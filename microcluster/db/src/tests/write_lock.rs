@@ -149,7 +149,7 @@ fn a_transaction_that_decides_not_to_write_can_be_fresh() {
     });
 }
 
-/// A deferred foreign key and a fence fail only when the group is applied.
+/// A deferred foreign key fails only when the group is applied, and a fence after its transaction has run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_that_depends_on_a_failed_transaction_leaves_its_group() {
     let deferred = format!("{COUNTER}; CREATE TABLE child(a REFERENCES t(a) DEFERRABLE INITIALLY DEFERRED)");

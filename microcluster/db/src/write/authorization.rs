@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::repeated_check::{HeldLock, RepeatedCheck};
-use crate::entry::{Error, Premise, Premises, Scope};
+use crate::entry::{Error, Premise, Scope};
 use crate::support::requester::Requester;
 
 /// The requirements of one request.
@@ -257,8 +257,8 @@ impl Authorization {
     }
 
     /// Counts a write as submitted, and returns its premises.
-    pub(super) fn begin_write(&self, database: u64, scope: Scope) -> Result<Premises, Error> {
-        let (mut premises, mut is_denied) = (Premises::new(), false);
+    pub(super) fn begin_write(&self, database: u64, scope: Scope) -> Result<Vec<Arc<Premise>>, Error> {
+        let (mut premises, mut is_denied) = (Vec::new(), false);
         self.for_each(scope, &mut |one| {
             is_denied |= !one.enter(database) || one.denial().is_some();
             let requirements = one.requirements.lock();

@@ -2,6 +2,7 @@
 //! it keeps when it is sent again.
 
 mod access_checks;
+mod attempts;
 mod forward_to_leader;
 mod local_write;
 mod plain_write;
@@ -33,6 +34,7 @@ use local_write::LocalWrites;
 use read_index_batch::ReadIndexBatch;
 
 pub use access_checks::AccessCheck;
+pub(super) use attempts::{Attempted, Cause};
 pub(super) use forward_to_leader::BUSY;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.

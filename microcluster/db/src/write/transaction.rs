@@ -26,15 +26,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::forwarder::Forwarder;
+use super::forwarder::{Attempted, Cause, Forwarder};
 use super::write_context::WriteContext;
-use crate::entry::{Error, Scope};
+use crate::entry::{Error, Scope, Unmet};
 use crate::state::activity::ActivityKind;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
 use crate::state::{Replica, TablesRead};
@@ -202,12 +203,14 @@ impl Transactions {
                     is_confirmed = true;
                 }
             }
+            let fenced = self.forwarder.fenced(caller);
+            let caller = fenced.as_deref().unwrap_or(caller);
             // This task keeps the closure, so that Raft's thread does not have to run its destructor.
-            let start = |premises| {
-                let queued = self.enqueue(caller, premises, Work::Closure(Arc::clone(&body)));
-                async move { queued?.commit_outcome().await }
+            let attempt = |(), preconditions| {
+                let queued = self.enqueue(caller, preconditions, Work::Closure(Arc::clone(&body)));
+                async move { attempted(queued?.commit_outcome().await) }
             };
-            let returned = self.forwarder.authorized(caller, start).await?;
+            let returned = self.forwarder.until_run(caller, (), attempt).await?;
             if returned.is_ok && !returned.is_void {
                 self.forwarder.note_write(caller.scope);
             }
@@ -291,7 +294,10 @@ impl Transactions {
             caller.settled().await;
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
             self.catch_up(caller).await?;
-            self.forwarder.authorized(caller, |premises| AsyncTransaction::begin(self, caller, premises)).await
+            let fenced = self.forwarder.fenced(caller);
+            let caller = fenced.as_deref().unwrap_or(caller);
+            let attempt = |(), preconditions| AsyncTransaction::begin(self, caller, preconditions).map(attempted);
+            self.forwarder.until_run(caller, (), attempt).await
         })
     }
 
@@ -322,6 +328,14 @@ impl Transactions {
         let reached = applied.wait_for(|applied| *applied >= index);
         matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
     }
+}
+
+/// A job's result as that of an attempt.
+fn attempted<T>(result: Result<T, Error>) -> Result<Attempted<(), T>, Error> {
+    result.map(Attempted::Ran).or_else(|error| {
+        let Unmet(position) = error.downcast()?;
+        Ok(Attempted::Returned((), Cause::Unmet(Some(position))))
+    })
 }
 
 /// Whether another state of the data can spare a closure this error. The other errors come from this member itself.

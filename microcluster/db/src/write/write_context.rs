@@ -8,7 +8,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::authorization::revoked;
 use super::fencing::Fence;
-use crate::entry::{Claimant, Error, Permissions, Scope, Terms, Write};
+use crate::entry::{Claimant, Error, Permissions, Precondition, Scope, Terms, Write};
 use crate::state::TablesRead;
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
@@ -70,21 +70,20 @@ impl WriteContext {
         }
     }
 
-    /// This caller with the [fence of the current task](Fence::scope), if that applies.
-    pub fn with_task_fence(&self) -> Option<Box<WriteContext>> {
-        let fence = Fence::of_task().filter(|_| self.fence.is_none() && self.scope == Scope::User)?;
-        Some(Box::new(WriteContext { fence: Some(fence), ..self.clone() }))
+    /// The [fence of the current task](Fence::scope), if that applies to this caller.
+    pub fn task_fence(&self) -> Option<Fence> {
+        Fence::of_task().filter(|_| self.scope == Scope::User)
     }
 
-    /// Adds the fence's condition, and returns whether that adds a result.
+    /// Only for 0.2.0: adds a logged fence, and returns whether that adds a result.
     pub fn guard(&self, write: &mut Write) -> bool {
         self.fence.as_ref().is_some_and(|fence| fence.guard(write))
     }
 
-    /// The error of a guarded request, as the caller sees it.
+    /// Only for 0.2.0: the error of a guarded request, as the caller sees it.
     pub fn explain(&self, error: Error) -> Error {
         match &self.fence {
-            Some(fence) => fence.refused(error),
+            Some(fence) => fence.explain(error),
             None => error,
         }
     }
@@ -127,11 +126,11 @@ impl WriteContext {
         }
     }
 
-    pub fn terms(&self) -> Terms {
+    pub fn terms(&self, preconditions: Vec<Precondition>) -> Terms {
         let WriteTimeouts { execution, queue, .. } = self.timeouts;
         let claimant = self.claimant();
         let queue = if claimant == Claimant::Periodic { queue + UNCONTENDED_MAX } else { queue };
-        Terms { client: self.client(), execution, queue, claimant, premises: Vec::new() }
+        Terms { client: self.client(), execution, queue, claimant, preconditions }
     }
 }
 

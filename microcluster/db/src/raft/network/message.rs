@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::entry::{
-    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, PostcardReadError, PostcardWriteError, RecoveryId,
-    Retired, SnapshotMeta, Submission, SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
+    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, PostcardReadError, PostcardWriteError, Precondition,
+    Premise, RecoveryId, Retired, Scope, SnapshotMeta, Submission, SubmitError, Terms, TypeConfig, Vote, WriteResponse,
+    codec,
 };
 use crate::raft::Report;
 use crate::state::activity::RunningWorkUnit;
@@ -296,7 +297,7 @@ pub(crate) mod kind {
     /// A [`WRITE`] that names its claimant.
     pub const CLAIMED_WRITE: u8 = 25;
     pub const VERSION_FLOOR: u8 = 26;
-    /// A [`CLAIMED_WRITE`] with premises.
+    /// A [`CLAIMED_WRITE`] with the queries of its preconditions.
     pub const AUTHORIZED_WRITE: u8 = 30;
     pub const PROGRESS: u8 = 40;
     pub const SNAPSHOT_AHEAD: u8 = 41;
@@ -375,17 +376,14 @@ impl Frame {
             kind::SNAPSHOT_AHEAD => Call::SnapshotAhead(self.decode()?),
             kind::DISCARD_RESTORE => Call::DiscardRestore(self.decode()?),
             kind::CLOCK => Call::Clock,
-            kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
+            kind::WRITE => self.decode().map(|(submission, terms)| write_call(submission, terms, Vec::new()))?,
             kind::CLAIMED_WRITE => {
                 let (submission, terms, claimant) = self.decode()?;
-                Call::Write(submission, Terms { claimant, ..terms })
+                write_call(submission, Terms { claimant, ..terms }, Vec::new())
             }
             kind::AUTHORIZED_WRITE => {
-                let (submission, terms, claimant, premises): (_, _, _, Vec<_>) = self.decode()?;
-                Call::Write(
-                    submission,
-                    Terms { claimant, premises: premises.into_iter().map(Arc::new).collect(), ..terms },
-                )
+                let (submission, terms, claimant, queries) = self.decode()?;
+                write_call(submission, Terms { claimant, ..terms }, queries)
             }
             kind::REPORT if self.body.is_empty() => Call::Speed,
             kind::REPORT => Call::Report,
@@ -404,6 +402,13 @@ impl Frame {
             unknown => return Err(MessageError::Kind(unknown)),
         })
     }
+}
+
+/// A frame omits [`Precondition::Migrated`]: all writes of the application have it, except those that migrate.
+fn write_call(submission: Submission, terms: Terms, queries: Vec<Premise>) -> Call {
+    let needs_migrations = submission.request.scope == Scope::User && terms.claimant != Claimant::Cluster;
+    let preconditions = Precondition::list(needs_migrations, queries.into_iter().map(Arc::new));
+    Call::Write(submission, Terms { preconditions, ..terms })
 }
 
 /// Appends a whole frame, with its length, to `buffer`.
@@ -443,9 +448,9 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
         Call::Speed => put_frame(buffer, kind::REPORT, number, &()),
         Call::Report => put_frame(buffer, kind::REPORT, number, &true),
-        Call::Write(submission, terms) if !terms.premises.is_empty() => {
-            let premises: Vec<_> = terms.premises.iter().map(|premise| &**premise).collect();
-            put_frame(buffer, kind::AUTHORIZED_WRITE, number, &(submission, terms, terms.claimant, premises))
+        Call::Write(submission, terms) if terms.preconditions.iter().any(|it| it.query().is_some()) => {
+            let queries: Vec<_> = terms.preconditions.iter().filter_map(Precondition::query).collect();
+            put_frame(buffer, kind::AUTHORIZED_WRITE, number, &(submission, terms, terms.claimant, queries))
         }
         Call::Write(submission, terms) if terms.claimant != Claimant::Unknown => {
             put_frame(buffer, kind::CLAIMED_WRITE, number, &(submission, terms, terms.claimant))

@@ -20,7 +20,7 @@ use super::deferred_keys::DeferredKeys;
 use super::isolated::catch_panic;
 use super::{Applier, ApplyError, Position, RESET, RequestPosition};
 use crate::entry::{
-    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Premises,
+    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Precondition,
     RandomKey, Randomness, Request, Scope,
 };
 use crate::state::activity::{Activity, ActivityKind, Listing};
@@ -41,9 +41,7 @@ pub(crate) const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
 pub(crate) struct Candidate {
     pub request: Request,
     pub client: String,
-    pub premises: Premises,
-    /// It must not run on restored tables that wait for their migrations.
-    pub needs_migrations: bool,
+    pub preconditions: Vec<Precondition>,
     pub timeout: Duration,
 }
 
@@ -122,12 +120,15 @@ impl Applier {
         work_unit::check_running()?;
         while let Some(mut candidate) = candidates.pop_front() {
             let listing = start(&mut candidate);
-            let Candidate { mut request, premises, needs_migrations, timeout, .. } = candidate;
-            let is_early = needs_migrations && self.restore_epoch()?.awaits_migrations();
-            if is_early || !self.executor.upholds(&premises, self.access_index.current())? {
+            let Candidate { mut request, preconditions, timeout, .. } = candidate;
+            let epoch = || self.restore_epoch();
+            if let Some(position) = self.executor.first_unmet(&preconditions, self.access_index.current(), epoch)? {
+                // Only for 0.2.0: it cannot decode the position.
+                let unmet =
+                    if level >= Level::EXACT_GUARDS { Failure::Unmet(position) } else { Failure::AccessChanged };
                 // Without its idempotency key, which stays unused. An earlier attempt with this ID keeps its outcome.
-                request.write = Failure::AccessChanged.into();
-            } else if !premises.is_empty() {
+                request.write = unmet.into();
+            } else if preconditions.iter().any(|precondition| precondition.query().is_some()) {
                 // In another term, the entry could follow a revocation.
                 request.only_in_term = Some(term);
             }
@@ -152,7 +153,7 @@ impl Applier {
                 Ran::NotFirst => {
                     is_kept = false;
                     let client = listing.client();
-                    candidates.push_front(Candidate { request, client, premises, needs_migrations, timeout });
+                    candidates.push_front(Candidate { request, client, preconditions, timeout });
                     break;
                 }
                 Ran::Rejected(failure) => (is_kept, request.write.body) = (false, Body::Rejected(failure)),
@@ -195,11 +196,11 @@ impl Applier {
         Ok(())
     }
 
-    /// Not before the conversion, because the version that has written the cluster may still have to apply the entry.
-    fn logs_outcomes(&mut self) -> rusqlite::Result<bool> {
-        let read = || level(self.executor.engine()).map(|level| level.internal >= Level::FLOOR);
-        let logs_outcomes = self.logs_outcomes.map_or_else(read, Ok)?;
-        Ok(*self.logs_outcomes.insert(logs_outcomes))
+    /// The cluster's internal level before the next entry.
+    fn level(&mut self) -> rusqlite::Result<u64> {
+        let read = || level(self.executor.engine()).map(|level| level.internal);
+        let level = self.level.map_or_else(read, Ok)?;
+        Ok(*self.level.insert(level))
     }
 
     /// Commits the open transaction if `entry` is the proposed one, directly after the state that it ran on. Otherwise

@@ -1,4 +1,4 @@
-//! Evaluates the [`Premise`]s of a request on a replica, unless no entry can have changed them.
+//! Evaluates [`Precondition`]s and [`Premise`]s on a replica, unless no entry can have changed them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rusqlite::params_from_iter;
 
 use super::reader_pool::Reader;
-use crate::entry::{Error, Premise, Statement, is_local_fault};
+use super::restore_epoch::RestoreEpoch;
+use crate::entry::{Error, Precondition, Premise, Statement, is_local_fault};
 use crate::state::execution::executor::Executor;
 
 /// The index of the last entry that may have changed the cluster's own tables, such as its users. It rises before the
@@ -36,18 +37,32 @@ impl AccessIndex {
 }
 
 impl Executor {
-    /// Whether all premises are true in the open transaction.
-    pub fn upholds(&self, premises: &[Arc<Premise>], access_index: u64) -> rusqlite::Result<bool> {
-        for premise in premises.iter().filter(|premise| !premise.is_known(access_index, u64::MAX)) {
-            let Statement { sql, parameters } = &premise.query;
-            match self.engine_query_row(sql, params_from_iter(parameters), |row| row.get(0)) {
-                Ok(true) => {}
-                Err(error) if is_local_fault(&error) || !self.is_in_transaction() => return Err(error),
-                // An invalid query must not fail other writes. Its caller repeats it, and gets the error then.
-                Ok(false) | Err(_) => return Ok(false),
+    /// The position of the first precondition that is false in the open transaction. `epoch` reads that state's epoch.
+    pub fn first_unmet(
+        &self,
+        preconditions: &[Precondition],
+        access_index: u64,
+        epoch: impl Fn() -> rusqlite::Result<RestoreEpoch>,
+    ) -> rusqlite::Result<Option<usize>> {
+        for (position, precondition) in preconditions.iter().enumerate() {
+            let is_met = match precondition {
+                Precondition::Migrated => !epoch()?.awaits_migrations(),
+                Precondition::Holds(query) => query.is_known(access_index, u64::MAX) || self.upholds(query)?,
+            };
+            if !is_met {
+                return Ok(Some(position));
             }
         }
-        Ok(true)
+        Ok(None)
+    }
+
+    fn upholds(&self, premise: &Premise) -> rusqlite::Result<bool> {
+        let Statement { sql, parameters } = &premise.query;
+        match self.engine_query_row(sql, params_from_iter(parameters), |row| row.get(0)) {
+            Err(error) if is_local_fault(&error) || !self.is_in_transaction() => Err(error),
+            // An invalid query must not fail other writes. The caller of a premise repeats it, and gets the error then.
+            holds => Ok(holds.unwrap_or(false)),
+        }
     }
 }
 

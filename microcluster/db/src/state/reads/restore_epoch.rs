@@ -21,7 +21,7 @@ const END: &str = "UPDATE core_cluster_settings SET value = value + 1 \
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestoreEpoch(u16);
 
-/// The epoch at one [access index](super::premises::AccessIndex), which rises before the epoch changes.
+/// The epoch at one access index, which rises before the epoch changes.
 #[derive(Debug, Default)]
 pub(crate) struct EpochCache(AtomicU64);
 

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use super::Forwarder;
-use crate::entry::{AccessChanged, Error, Failure, Premise, Premises, Scope};
+use crate::entry::{Error, Failure, Premise, Scope};
 use crate::support::requester::Requester;
 use crate::support::tasks;
 use crate::write::WriteContext;
@@ -37,34 +37,6 @@ impl Forwarder {
         }
         let (this, authorization) = (Arc::clone(self), Arc::clone(authorization));
         Some(Box::pin(async move { this.confirm(&authorization, scope).await }))
-    }
-
-    /// Starts a transaction with the current task's premises, and again for as long as one has changed but the request
-    /// still has access, or a restore has come first.
-    pub(in crate::write) async fn authorized<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        caller: &WriteContext,
-        start: impl Fn(Premises) -> F,
-    ) -> Result<T, Error> {
-        self.await_time(caller).await?;
-        let authorization = Authorization::current();
-        let mut rejected_at = None;
-        loop {
-            self.await_migrations(caller).await?;
-            self.check_write(authorization.as_deref(), caller.scope).await?;
-            let premises = authorization.as_ref().map(|it| it.begin_write(self.serial(), caller.scope)).transpose()?;
-            let premises = premises.unwrap_or_default();
-            self.learn(&premises);
-            let result = start(premises).await;
-            authorization.iter().for_each(|it| it.end_write(caller.scope, result.as_ref().err()));
-            match result {
-                Ok(value) => return Ok(value),
-                Err(error) => error.downcast::<AccessChanged>()?,
-            };
-            if let Some(authorization) = &authorization {
-                self.reauthorize(authorization, caller, &mut rejected_at).await?;
-            }
-        }
     }
 
     /// Repeats the application's checks that are due before a write. The leader cannot do that.

@@ -1,35 +1,27 @@
 //! Sends a plain write to the leader. Its request number limits those of all later writes, and its caller may stop
 //! polling. The number therefore belongs to a task, or on the leader to the sequencer (`local_write`).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::forward_to_leader::{LeaderRequest, Submitting};
-use super::{BUSY, Forwarder, Recorded, Ticket};
-use crate::entry::{Error, Failure, Outcome, QueryResult, Submission, Terms, Write, WriteResponse};
+use super::{Attempted, BUSY, Cause, Forwarder, Recorded, Ticket};
+use crate::entry::{Error, Failure, Outcome, Precondition, QueryResult, Submission, Terms, Write, WriteResponse};
 use crate::write::WriteContext;
 use crate::write::authorization::Authorization;
-use crate::write::durations::RETRY_DELAY;
 use crate::write::request_effects::{Effect, settle};
 use crate::write::write_context::{Unsettled, WriteOrder};
 
-/// What has become of a write under one request number.
-enum SendOutcome {
-    Applied {
-        index: u64,
-        results: Vec<QueryResult>,
-        has_changed: bool,
-    },
-    /// The write has not run, and needs a new number: later writes have overtaken it, a premise was false, restored
-    /// tables lack their migrations, or it was logged in another term than that of its first run.
-    Returned {
-        write: Write,
-        terms: Terms,
-        has_access_changed: bool,
-    },
+/// What has become of a write under one request number. One that is returned needs a new number.
+type SendOutcome = Attempted<Write, Applied>;
+
+struct Applied {
+    index: u64,
+    results: Vec<QueryResult>,
+    has_changed: bool,
 }
 
 /// A write with a request number, and the way to its caller.
@@ -50,62 +42,47 @@ impl Forwarder {
         mut write: Write,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
         caller.settled().await;
-        // A new leader stamps its own writes.
-        self.await_time(caller).await?;
-        caller.check_access()?;
-        let fenced = caller.with_task_fence();
+        let fenced = self.fenced(caller);
         let caller = fenced.as_deref().unwrap_or(caller);
         let is_guarded = caller.guard(&mut write);
-        let (mut terms, started) = (caller.terms(), Instant::now());
         self.check(caller.scope, &write)?;
-        let (authorization, mut reauthorized_at) = (Authorization::current(), None);
-        let (index, mut results) = loop {
-            if self.cancelled.is_cancelled() {
-                return Err(Error::ShuttingDown);
-            }
-            self.await_migrations(caller).await?;
-            self.check_write(authorization.as_deref(), caller.scope).await?;
-            if let Some(authorization) = &authorization {
-                terms.premises = authorization.begin_write(self.serial(), caller.scope)?;
-                self.learn(&terms.premises);
-                // The leader checks only what it executes first.
-                if !terms.premises.is_empty() && write.body.is_alone() {
-                    terms.premises.clear();
-                    let confirmed = self.reauthorize(authorization, caller, &mut None).await;
-                    confirmed.inspect_err(|error| authorization.end_write(caller.scope, Some(error)))?;
-                }
-            }
-            let (done, sent) = oneshot::channel();
-            let effect = Effect::begin();
-            let guard = self.start(caller, write, terms, done);
-            let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
-            drop(guard);
-            settle(effect, sent.as_ref().map(|sent| matches!(sent, SendOutcome::Applied { has_changed: true, .. })));
-            if let Some(authorization) = &authorization {
-                match &sent {
-                    Ok(SendOutcome::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),
-                    sent => authorization.end_write(caller.scope, sent.as_ref().err()),
-                }
-            }
-            let has_access_changed;
-            (write, terms, has_access_changed) = match sent.map_err(|error| caller.explain(error))? {
-                SendOutcome::Applied { index, results, .. } => break (index, results),
-                SendOutcome::Returned { write, terms, has_access_changed } => (write, terms, has_access_changed),
-            };
-            match &authorization {
-                _ if !has_access_changed => {}
-                Some(authorization) => self.reauthorize(authorization, caller, &mut reauthorized_at).await?,
-                // This member may have yet to apply the restore.
-                None => Box::pin(tokio::time::sleep(RETRY_DELAY)).await,
-            }
-            caller.check_access()?;
-            terms.queue = caller.timeouts.queue.checked_sub(started.elapsed()).ok_or(BUSY)?;
-        };
+        let first_at = OnceLock::new();
+        let attempt = |write, preconditions| self.attempt(caller, write, preconditions, &first_at);
+        let Applied { index, mut results, .. } = self.until_run(caller, write, attempt).await?;
         self.note_write(caller.scope);
         if is_guarded {
             results.pop();
         }
         Ok((index, results))
+    }
+
+    /// Sends the write under a new number. All attempts share the time in the queue, from `first_at` on.
+    async fn attempt(
+        self: &Arc<Self>,
+        caller: &WriteContext,
+        write: Write,
+        preconditions: Vec<Precondition>,
+        first_at: &OnceLock<Instant>,
+    ) -> Result<SendOutcome, Error> {
+        let mut terms = caller.terms(preconditions);
+        if let Some(first_at) = first_at.get() {
+            terms.queue = caller.timeouts.queue.checked_sub(first_at.elapsed()).ok_or(BUSY)?;
+        }
+        let started = *first_at.get_or_init(Instant::now);
+        // The leader checks only what it executes first.
+        if write.body.is_alone()
+            && std::mem::take(&mut terms.preconditions).iter().any(|precondition| precondition.query().is_some())
+            && let Some(authorization) = Authorization::current()
+        {
+            self.reauthorize(&authorization, caller, &mut None).await?;
+        }
+        let (done, sent) = oneshot::channel();
+        let effect = Effect::begin();
+        let guard = self.start(caller, write, terms, done);
+        let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
+        drop(guard);
+        settle(effect, sent.as_ref().map(|sent| matches!(sent, Attempted::Ran(Applied { has_changed: true, .. }))));
+        sent.map_err(|error| caller.explain(error))
     }
 
     /// Numbers the write and sends it. The returned ticket releases the number as soon as the caller is dropped, so
@@ -178,24 +155,21 @@ impl PendingWrite {
             ticket.numbers.note_completed(response.index);
         }
         drop((ticket, unsettled));
-        drop(done.send(response.and_then(|response| SendOutcome::of(write, response))));
+        drop(done.send(response.and_then(|response| outcome_of(write.submission.request.write, response))));
     }
 }
 
-impl SendOutcome {
-    fn of(write: Submitting, response: Option<WriteResponse>) -> Result<SendOutcome, Error> {
-        let has_access_changed = match response.map(|response| (response.index, response.outcome)) {
-            None | Some((_, Outcome::Failed(Failure::Conflict))) => false,
-            Some((_, Outcome::Failed(Failure::AccessChanged))) => true,
-            Some((index, Outcome::Done(results))) => {
-                return Ok(SendOutcome::Applied { index, results, has_changed: true });
-            }
-            Some((index, Outcome::Unchanged(results))) => {
-                return Ok(SendOutcome::Applied { index, results, has_changed: false });
-            }
-            Some((_, Outcome::Failed(failure))) => return Err(failure.into()),
-            Some((_, Outcome::Committed(_))) => return Err(Error::ResultLost),
-        };
-        Ok(SendOutcome::Returned { write: write.submission.request.write, terms: write.terms, has_access_changed })
-    }
+fn outcome_of(write: Write, response: Option<WriteResponse>) -> Result<SendOutcome, Error> {
+    let Some(WriteResponse { index, outcome }) = response else {
+        return Ok(Attempted::Returned(write, Cause::Displaced));
+    };
+    Ok(match outcome {
+        Outcome::Done(results) => Attempted::Ran(Applied { index, results, has_changed: true }),
+        Outcome::Unchanged(results) => Attempted::Ran(Applied { index, results, has_changed: false }),
+        Outcome::Failed(Failure::Conflict) => Attempted::Returned(write, Cause::Displaced),
+        Outcome::Failed(Failure::Unmet(position)) => Attempted::Returned(write, Cause::Unmet(Some(position))),
+        Outcome::Failed(Failure::AccessChanged) => Attempted::Returned(write, Cause::Unmet(None)),
+        Outcome::Failed(failure) => return Err(failure.into()),
+        Outcome::Committed(_) => return Err(Error::ResultLost),
+    })
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::entry::{Claimant, Failure, LockReply, Request, RequestId, Scope, Submission, SubmitError, Terms};
+use crate::entry::{Claimant, Failure, LockReply, Request, RequestId, Submission, SubmitError, Terms};
 use crate::state::activity::has_tag;
 use crate::state::{Candidate, ReservedExecution, ResponseSender};
 use crate::write::IN_FLIGHT_MAX;
@@ -349,10 +349,9 @@ impl QueuedWrite {
     pub fn take_candidate(&mut self) -> Candidate {
         let QueuedWrite { submission, terms, .. } = self;
         let write = std::mem::replace(&mut submission.request.write, Failure::Conflict.into());
-        let (client, premises) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.premises));
+        let (client, preconditions) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.preconditions));
         let request = Request { write, ..submission.request };
-        let needs_migrations = request.scope == Scope::User && terms.claimant != Claimant::Cluster;
-        Candidate { request, client, premises, needs_migrations, timeout: terms.execution }
+        Candidate { request, client, preconditions, timeout: terms.execution }
     }
 
     /// The caller, for the writer thread to respond to.

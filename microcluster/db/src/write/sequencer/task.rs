@@ -255,8 +255,9 @@ impl SequencerTask {
         };
         debug_assert!(unexecuted.len() < writes.len(), "each turn executes at least one write");
         let mut later = writes.split_off(writes.len() - unexecuted.len());
-        for (write, Candidate { request, client, premises, .. }) in later.iter_mut().zip(unexecuted) {
-            (write.submission.request, write.terms.client, write.terms.premises) = (request, client, premises);
+        for (write, Candidate { request, client, preconditions, .. }) in later.iter_mut().zip(unexecuted) {
+            (write.submission.request, write.terms.client, write.terms.preconditions) =
+                (request, client, preconditions);
         }
         self.sequencer.queue.put_back(later);
         let (time, metrics) = (started.elapsed(), &self.sequencer.metrics);

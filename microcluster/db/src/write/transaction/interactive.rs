@@ -22,7 +22,7 @@ use super::handle::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
-use crate::entry::{Error, Parameters, Premises, Scope, Statement, from_row, require_returning};
+use crate::entry::{Error, Parameters, Precondition, Scope, Statement, from_row, require_returning};
 use crate::sql::Verb;
 use crate::state::TablesRead;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
@@ -115,11 +115,11 @@ impl AsyncTransaction {
     pub(super) async fn begin(
         transactions: &Arc<Transactions>,
         caller: &WriteContext,
-        premises: Premises,
+        preconditions: Vec<Precondition>,
     ) -> Result<AsyncTransaction, Error> {
         let (started, has_started) = oneshot::channel();
         let (commands, receiver) = Commands::channel(started);
-        let mut queued = transactions.enqueue(caller, premises, Work::Interactive(Some(receiver)))?;
+        let mut queued = transactions.enqueue(caller, preconditions, Work::Interactive(Some(receiver)))?;
         tokio::select! {
             biased;
             Ok(work_unit) = has_started => {

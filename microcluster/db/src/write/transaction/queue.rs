@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::interactive::Commands;
 use super::run::lock_lost;
 use super::{Body, CLOSURES_MAX, Returned, Transactions, group};
-use crate::entry::{Claimant, Error, Premises, Scope};
+use crate::entry::{Claimant, Error, Precondition, Scope};
 use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
@@ -56,7 +56,7 @@ pub(super) struct Job {
     pub client: String,
     pub account: Option<ClientKey>,
     pub claimant: Claimant,
-    pub premises: Premises,
+    pub preconditions: Vec<Precondition>,
     pub queued_at: Instant,
     done: oneshot::Sender<Result<Returned, Error>>,
     /// See [`Queued::note_commit`].
@@ -83,11 +83,10 @@ impl Transactions {
     pub(super) fn enqueue(
         self: &Arc<Self>,
         caller: &WriteContext,
-        premises: Premises,
+        preconditions: Vec<Precondition>,
         work: Work,
     ) -> Result<Queued, Error> {
         group::check_not_inside(self)?;
-        caller.check_access()?;
         Repetition::admit_write()?;
         if caller.scope == Scope::User && self.group_threads.load(Ordering::Relaxed) > CLOSURES_MAX {
             return Err(Error::Busy {
@@ -95,8 +94,7 @@ impl Transactions {
             });
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        let mut caller = caller.with_task_fence().map_or_else(|| caller.clone(), |fenced| *fenced);
-        caller.is_dry_run = Repetition::applies(caller.scope);
+        let caller = WriteContext { is_dry_run: Repetition::applies(caller.scope), ..caller.clone() };
         let (client, queued_at) = (caller.client(), Instant::now());
         let slot = Arc::default();
         let commit = caller.order.clone().map(|order| (order, Arc::clone(&slot)));
@@ -105,7 +103,7 @@ impl Transactions {
             work,
             account: caller.account(),
             claimant: caller.claimant(),
-            premises,
+            preconditions,
             caller,
             client,
             queued_at,

@@ -141,7 +141,7 @@ fn submit(script: String) -> Call {
         Submission::new(request),
         crate::entry::Terms {
             claimant: Default::default(),
-            premises: Vec::new(),
+            preconditions: Vec::new(),
             client: String::new(),
             execution: Duration::ZERO,
             queue: Duration::ZERO,

@@ -78,7 +78,9 @@ fn call() -> impl Strategy<Value = Call> {
         },
     );
     let submit = (request(), any::<bool>()).prop_map(|(request, resent)| {
-        Call::Write(Submission { resent, ..Submission::new(request) }, Terms::anonymous(Duration::from_secs(1)))
+        let preconditions = Precondition::list(request.scope == Scope::User, []);
+        let terms = Terms { preconditions, ..Terms::anonymous(Duration::from_secs(1)) };
+        Call::Write(Submission { resent, ..Submission::new(request) }, terms)
     });
     prop_oneof![
         append,

@@ -65,13 +65,8 @@ impl Leader {
         let is_script = sql.contains(';');
         let mut entry = self.next_entry(if is_script { script(sql) } else { statement(sql) });
         let request = Decoded::of(&entry).unwrap().requests.remove(0);
-        let candidate = Candidate {
-            request,
-            premises: Vec::new(),
-            needs_migrations: false,
-            client: String::new(),
-            timeout: Duration::from_secs(60),
-        };
+        let candidate =
+            Candidate { request, preconditions: Vec::new(), client: String::new(), timeout: Duration::from_secs(60) };
         let propose = |command, _| entry.payload = EntryPayload::Normal(command);
         let quotas = Arc::new(Quotas::new(&Budgets::default(), self.dir.path()));
         self.applier.execute_first([candidate].into(), (1, 1), (&Arc::default(), &quotas), propose).unwrap();

@@ -9,19 +9,20 @@ use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Group, GroupTransaction, Ran};
-use crate::entry::{AccessChanged, Body, Error, Premises, Seed, Write};
+use crate::entry::{Body, Error, Precondition, Seed, Unmet, Write};
+use crate::state::RestoreEpoch;
 use crate::state::work_unit::{Stopped, WorkUnit};
 use crate::support::tasks;
-use crate::write::WriteContext;
 use crate::write::durations::DELAY_MAX;
 use crate::write::forwarder::Recorded;
 use crate::write::lock_metrics::Flush;
-use crate::write::transaction::Returned;
 use crate::write::transaction::connection::Connection;
 use crate::write::transaction::interactive::{Call, Command, Commands};
 use crate::write::transaction::queue::Work;
 use crate::write::transaction::run::{Run, RunMode, lock_lost};
 use crate::write::transaction::trial::TrialVerdict;
+use crate::write::transaction::{Returned, Transactions};
+use crate::write::{Fence, WriteContext};
 
 /// Maximum calls and bytes of a speculative transaction, which keep its replay cheap.
 const CALLS_MAX: usize = 64;
@@ -83,7 +84,7 @@ impl Group {
             }
             let (ran, is_reusable) = self.end_job(&ended, &current.caller, returned);
             // A transaction that can still fail when it is applied has no successor, because that could not run again.
-            let is_certain = current.caller.fence.is_none()
+            let is_certain = !current.caller.fence.as_ref().is_some_and(Fence::is_logged)
                 && !ran.is_isolated
                 && is_reusable
                 && ended.with(Connection::satisfies_deferred_keys).unwrap_or(false);
@@ -241,50 +242,59 @@ impl Group {
     ) -> Result<Run, Error> {
         let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
         let run = Run::start(&self.session, shared, work_unit, caller.scope, permissions, RunMode::Locked, replayed)?;
-        if replayed.is_none() {
-            // No restore can follow while this member has the lock.
-            if caller.needs_migrations() && self.transactions.forwarder.epoch_blocking()?.awaits_migrations() {
-                return Err(Error::other(AccessChanged));
-            }
-            self.check_premises(&run)?;
+        if replayed.is_none()
+            && let Some(position) = self.first_unmet(&run, |all| &all[..all.len() - fences(caller)])?
+        {
+            return Err(Error::other(Unmet(position)));
         }
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
-        // The commit adds the statement of a fence, which must fit as well.
+        // Only for 0.2.0: the commit adds the statement of a logged fence, which must fit as well.
         let mut empty = Write::from(Body::Statements([].into()));
         caller.guard(&mut empty);
         run.writes_bytes.set(empty.size());
         Ok(run)
     }
 
-    /// Checks the current job's premises on the state that it runs on, with the writes of its predecessors.
-    fn check_premises(&self, run: &Run) -> Result<(), Error> {
+    /// Checks a part of the current job's preconditions on the state that it runs on, with the writes of its
+    /// predecessors. No restore can follow while this member has the lock.
+    fn first_unmet(
+        &self,
+        run: &Run,
+        part: impl Fn(&[Precondition]) -> &[Precondition],
+    ) -> Result<Option<usize>, Error> {
+        let Transactions { shared, forwarder, .. } = &*self.transactions;
         let state = self.state.lock();
-        let access_index =
-            if state.has_cluster_job { u64::MAX } else { self.transactions.shared.access_index.current() };
-        let all = state.current.iter().flat_map(|(job, _)| &job.premises);
-        let unknown: Premises = all.filter(|premise| !premise.is_known(access_index, u64::MAX)).cloned().collect();
+        let access_index = if state.has_cluster_job { u64::MAX } else { shared.access_index.current() };
+        // The job is gone if this thread was abandoned.
+        let due = part(&state.current.as_ref().ok_or_else(lock_lost)?.0.preconditions).to_vec();
         drop(state);
-        if unknown.is_empty() || run.with(|connection| Ok(connection.executor.upholds(&unknown, access_index)?))? {
-            return Ok(());
+        // Read outside of the job's work unit, because it needs another connection.
+        let needs_epoch = matches!(due.first(), Some(Precondition::Migrated));
+        let epoch = if needs_epoch { forwarder.epoch_blocking()? } else { RestoreEpoch::default() };
+        run.with(|connection| Ok(connection.executor.first_unmet(&due, access_index, || Ok(epoch))?))
+    }
+
+    /// The writes to commit, after the checks of the transaction as a whole.
+    fn checked_writes(&self, run: &Run, caller: &WriteContext) -> Result<Option<Recorded>, Error> {
+        // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
+        run.with(|connection| connection.executor.finish_closure())?;
+        let Some(mut writes) = run.take_writes().filter(|_| !caller.is_dry_run) else { return Ok(None) };
+        if let Some(fence) = &caller.fence
+            && self.first_unmet(run, |all| &all[all.len() - fences(caller)..])?.is_some()
+        {
+            return Err(fence.rejection());
         }
-        Err(Error::other(AccessChanged))
+        caller.guard(&mut writes.write);
+        self.transactions.forwarder.check(writes.scope, &writes.write)?;
+        Ok(Some(writes))
     }
 
     /// Ends a transaction. Also returns whether another may follow on the same connection.
     pub(super) fn end_job(&self, run: &Run, caller: &WriteContext, mut returned: Returned) -> (Ran, bool) {
         returned.is_void = caller.is_dry_run || run.writes.borrow().iter().all(|write| write.is_void);
-        let (forwarder, seen) = (&self.transactions.forwarder, run.seen());
+        let seen = run.seen();
         let mut ran = if returned.is_ok {
-            // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
-            let checked = run.with(|connection| {
-                connection.executor.finish_closure()?;
-                let mut writes = run.take_writes().filter(|_| !caller.is_dry_run);
-                if let Some(Recorded { scope, write, .. }) = &mut writes {
-                    caller.guard(write);
-                    forwarder.check(*scope, write)?;
-                }
-                Ok(writes)
-            });
+            let checked = self.checked_writes(run, caller);
             checked.map_or_else(Ran::failed, |writes| Ran { result: Ok(returned), writes, seen, is_isolated: false })
         } else {
             Ran { result: Ok(returned), writes: None, seen, is_isolated: false }
@@ -302,6 +312,11 @@ impl Group {
         });
         (ran, is_reusable.unwrap_or(false))
     }
+}
+
+/// How many of a job's preconditions, at their end, are checked only if it has written.
+fn fences(caller: &WriteContext) -> usize {
+    caller.fence.iter().filter(|fence| !fence.is_logged()).count()
 }
 
 impl Ran {
