@@ -22,14 +22,14 @@ pub use crate::raft::{
 pub use crate::sql::{MIGRATION_MARKER, Pragma, Verb, check_query, created_tables, identifier, tokens};
 pub use crate::state::disk::condemnation::{LOG_DIVERGENCE_NOTE, condemn_for_corruption, condemned, condemned_node};
 pub use crate::state::disk::free_space::free_bytes;
-pub use crate::state::dump::DUMP_BYTES_MAX;
+pub use crate::state::dump::{DUMP_BYTES_MAX, DumpOrigin};
 pub use crate::state::execution::authorizer::is_reserved;
 pub use crate::state::execution::determinism::{
     Arities, Declaration, Declarations, SchemaObject, declared_names, rounds_as_released,
 };
 pub use crate::state::hook_check::check_hooks;
 pub use crate::state::restore::{
-    ApplicationFileError, Autoincrement, Definition, DumpOrigin, HeldTable, KeyedWrites, PreparedFile, SqlFileError,
+    ApplicationFileError, Autoincrement, Definition, HeldTable, KeyedWrites, PreparedFile, SqlFileError,
     adopt_definitions, go_member_table, keep_application_tables, keep_application_tables_after, load_sql,
 };
 pub use crate::state::work_unit::without_depth_limit;

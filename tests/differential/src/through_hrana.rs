@@ -36,7 +36,11 @@ impl Stream {
     }
 
     async fn send(&mut self, request: Value, convert: impl FnOnce(&Value) -> Value) -> Value {
-        let body = json!({"baton": self.baton, "requests": [request, {"type": "get_autocommit"}]});
+        // That pragma needs a statement after it in the same request.
+        let user = json!({"type": "execute", "stmt": {"sql": "SELECT 1"}});
+        let user = request.to_string().contains("foreign_keys").then_some(user);
+        let requests: Value = [request, json!({"type": "get_autocommit"})].into_iter().chain(user).collect();
+        let body = json!({"baton": self.baton, "requests": requests});
         let response = self.http.query_raw(Method::POST, "/v3/pipeline", body.to_string()).await.unwrap();
         let body = to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap();
         let body: Value = serde_json::from_slice(&body).unwrap();

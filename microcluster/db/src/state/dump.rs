@@ -3,6 +3,8 @@
 //! The script has the format of `.dump` in `sqlite3`: the content of a full-text table is dumped as ordinary tables,
 //! and its definition is inserted into `sqlite_schema`.
 
+mod origin;
+
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;
 
@@ -11,10 +13,11 @@ use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use super::execution::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
-use super::restore::{Autoincrement, DumpOrigin};
 use super::work_unit;
 use crate::entry::{Error, Permissions, Value};
 use crate::sql::{identifier, tokens};
+
+pub use origin::DumpOrigin;
 
 /// The size limit of a dump in one string. `write_dump` has no limit.
 pub const DUMP_BYTES_MAX: usize = 256 << 20;
@@ -200,11 +203,18 @@ fn write_definition(sql: &str, text: &mut String) {
 
 fn has_autoincrement(connection: &Connection, tables: &[DumpedTable]) -> rusqlite::Result<bool> {
     for table in tables.iter().filter(|table| table.kind != "virtual") {
-        if Autoincrement::of(connection, &table.name)?.is_some() {
+        if autoincrement_key(connection, &table.name)?.is_some() {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// The column of a table that has `AUTOINCREMENT`.
+pub(super) fn autoincrement_key(connection: &Connection, table: &str) -> rusqlite::Result<Option<String>> {
+    let Some(key) = columns(connection, table)?.into_iter().find(|column| column.is_key) else { return Ok(None) };
+    let (.., is_autoincrement) = connection.column_metadata(Some("main"), table, key.name.as_str())?;
+    Ok(is_autoincrement.then_some(key.name))
 }
 
 /// The AUTOINCREMENT counters.

@@ -10,7 +10,6 @@
 mod autoincrement;
 mod connection;
 mod definitions;
-mod dump_origin;
 mod file_error;
 mod held_table;
 mod integrity;
@@ -46,7 +45,6 @@ use kept_cluster_tables::take_over;
 
 pub use autoincrement::Autoincrement;
 pub use definitions::{Definition, adopt_definitions};
-pub use dump_origin::DumpOrigin;
 pub use file_error::ApplicationFileError;
 pub use held_table::HeldTable;
 pub use kept_cluster_tables::KeyedWrites;

@@ -5,7 +5,7 @@ use rusqlite::Connection;
 use super::kept_cluster_tables::is_reserved;
 use crate::entry::{Counter, Statement};
 use crate::sql::identifier;
-use crate::state::dump::columns;
+use crate::state::dump::autoincrement_key;
 
 /// A table of the application with `AUTOINCREMENT`.
 #[derive(Clone, Debug)]
@@ -25,16 +25,9 @@ impl Autoincrement {
         let tables: Vec<String> = db.prepare(sql)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
         let mut all = Vec::new();
         for table in tables.into_iter().filter(|table| !is_reserved(table)) {
-            all.extend(Autoincrement::of(db, &table)?);
+            all.extend(autoincrement_key(db, &table)?.map(|key| Autoincrement { table, key }));
         }
         Ok(all)
-    }
-
-    /// `None` if the table has no `AUTOINCREMENT`.
-    pub(crate) fn of(db: &Connection, table: &str) -> rusqlite::Result<Option<Autoincrement>> {
-        let Some(key) = columns(db, table)?.into_iter().find(|column| column.is_key) else { return Ok(None) };
-        let (.., is_autoincrement) = db.column_metadata(Some("main"), table, key.name.as_str())?;
-        Ok(is_autoincrement.then(|| Autoincrement { table: table.to_owned(), key: key.name }))
     }
 
     /// The statements that make all tables skip `step` numbers, including those that have never had a row.

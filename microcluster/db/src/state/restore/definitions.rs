@@ -9,12 +9,11 @@ use std::path::Path;
 
 use rusqlite::Connection;
 
-use super::autoincrement::Autoincrement;
 use super::connection::{self, outcome};
 use super::file_error::ApplicationFileError;
 use super::kept_cluster_tables::is_reserved;
 use crate::sql::{begins_with, identifier, tokens, virtual_table_sources, words};
-use crate::state::dump::{columns, is_without_rowid, rowid_name};
+use crate::state::dump::{autoincrement_key, columns, is_without_rowid, rowid_name};
 use crate::state::execution::authorizer::{feed_of, readable_tables};
 use crate::state::execution::determinism::with_clock_in_checks;
 use crate::state::snapshot::check_space;
@@ -208,7 +207,7 @@ fn copy(file: &Connection, table: &Definition, source: Option<&Definition>) -> R
     let list = list.join(", ");
     // Without `OR ABORT`, a definition with `ON CONFLICT` could drop rows.
     run(file, table, &format!("INSERT OR ABORT INTO {name} ({list}) SELECT {list} FROM {SOURCE}"))?;
-    if !table.is_virtual() && Autoincrement::of(file, &table.name)?.is_some() {
+    if !table.is_virtual() && autoincrement_key(file, &table.name)?.is_some() {
         let newest = "SELECT max(CAST(seq AS INTEGER)) FROM sqlite_sequence WHERE name IN (?1, ?2)";
         let newest: Option<i64> = file.query_row(newest, [SOURCE, table.name.as_str()], |row| row.get(0))?;
         file.execute("DELETE FROM sqlite_sequence WHERE name = ?1", [&table.name])?;

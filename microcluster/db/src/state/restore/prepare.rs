@@ -10,13 +10,12 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::{Connection, OptionalExtension};
 
 use super::connection::{self, RestoredTable, TableKind, outcome};
-use super::dump_origin::DumpOrigin;
 use super::file_error::{ApplicationFileError, KEPT_BYTES_MAX, largest_rowid};
 use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
 use crate::sql::identifier;
-use crate::state::dump::{columns, is_without_rowid, rowid_name};
+use crate::state::dump::{DumpOrigin, columns, is_without_rowid, rowid_name};
 use crate::state::execution::determinism::add_clock_to_checks;
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
 use crate::state::execution::executor::rejected_key;

@@ -8,8 +8,8 @@ use rusqlite::Connection;
 use rusqlite::limits::Limit;
 
 use super::connection;
-use super::dump_origin::DumpOrigin;
 use crate::sql::{begins_with, is_bare_vacuum, tokens, unsupported_vacuum};
+use crate::state::dump::DumpOrigin;
 use crate::state::error::SnapshotError;
 use crate::state::execution::determinism::with_clock_in_checks;
 use crate::state::snapshot::check_space;

@@ -56,7 +56,7 @@ impl DumpOrigin {
     }
 
     /// Stores the comment in `file`, if the script with this start has one.
-    pub(super) fn store(start: &str, file: &Connection) -> rusqlite::Result<()> {
+    pub(crate) fn store(start: &str, file: &Connection) -> rusqlite::Result<()> {
         let Some(json) = start.lines().nth(LINE_INDEX).and_then(|line| line.strip_prefix(COMMENT)) else {
             return Ok(());
         };
@@ -65,7 +65,7 @@ impl DumpOrigin {
     }
 
     /// Reads what [`DumpOrigin::store`] has stored. A dump with an unreadable comment is like any other script.
-    pub(super) fn stored_in(file: &Connection) -> Option<DumpOrigin> {
+    pub(crate) fn stored_in(file: &Connection) -> Option<DumpOrigin> {
         let json: String = file.query_row(&format!("SELECT origin FROM {TABLE}"), [], |row| row.get(0)).ok()?;
         serde_json::from_str(&json).ok()
     }
