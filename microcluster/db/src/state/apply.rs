@@ -401,11 +401,11 @@ impl Applier {
     /// Called after each request, in its transaction. If the request changed the schema or the planner statistics, or
     /// tried to, all connections reload them. Otherwise SQLite would keep stale details, even from changes that were
     /// rolled back, and members that started at different times could choose different query plans and return rows in
-    /// different orders.
+    /// different orders. Only plain additions need no reload.
     fn reload_changed_schema(&mut self) -> Result<(), ApplyError> {
         if self.executor.take_schema_changed() {
             self.savepoints.forget_schema();
-            self.executor.make_all_reload_schema()?;
+            self.executor.settle_schema()?;
             self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
             self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;

@@ -74,6 +74,39 @@ fn a_definition_without_a_lasting_effect_reloads_no_schema() {
     }
 }
 
+/// A reload raises the schema version once more than the statements do.
+#[test]
+fn only_additions_without_statistics_skip_the_reload() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
+    applier.apply(&[present_level()]).unwrap();
+    let plain = Connection::open_in_memory().unwrap();
+    let texts = [
+        ("CREATE TABLE t(a UNIQUE, b); INSERT INTO t VALUES (1, 2)", false),
+        ("BEGIN; CREATE INDEX i ON t(b); CREATE VIEW v AS SELECT * FROM t; COMMIT", false),
+        ("CREATE TRIGGER r AFTER DELETE ON t BEGIN SELECT 1; END", false),
+        ("CREATE TABLE first(a INTEGER PRIMARY KEY AUTOINCREMENT)", true),
+        ("CREATE TABLE second(a INTEGER PRIMARY KEY AUTOINCREMENT)", false),
+        ("CREATE TABLE a(a); ALTER TABLE a ADD b", true),
+        ("CREATE TABLE b(a); DROP TABLE b", true),
+        ("CREATE TABLE fts5(a)", true),
+        ("CREATE TABLE c(a); ANALYZE t", true),
+        ("CREATE TABLE d(a PRIMARY KEY)", false),
+        ("CREATE INDEX j ON t(a, b)", true),
+        ("CREATE TABLE e(a); INSERT INTO sqlite_stat1 VALUES ('Later', NULL, '9'), ('t', 'k', '9 1')", true),
+        ("CREATE TABLE later(a UNIQUE, b UNIQUE); CREATE TABLE f(a)", true),
+        ("CREATE INDEX k ON f(a)", true),
+    ];
+    for (index, (text, reloads)) in (2..).zip(texts) {
+        let version = |db: &Connection| db.query_one("PRAGMA schema_version", [], |row| row.get::<_, i64>(0)).unwrap();
+        let lead = version(applier.connection()) - version(&plain);
+        let completed = applier.apply(&[entry_of(index, Scope::User, Body::Script(text.to_owned()))]).unwrap();
+        assert!(completed[0].2.is_applied(), "{text}: {completed:?}");
+        plain.execute_batch(text).unwrap();
+        assert_eq!(version(applier.connection()) - version(&plain) - lead, i64::from(reloads), "{text}");
+    }
+}
+
 #[test]
 fn waiting_entries_share_a_transaction_even_if_some_fail() {
     let dir = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ use super::determinism::Suspects;
 use super::replay::Rules;
 use crate::entry::{AccessedTables, Scope};
 use crate::sql::Directive;
-use catalog::Catalog;
+use catalog::{Catalog, is_schema_table};
 use permissions::Restriction;
 use pragmas::WRITTEN_PRAGMAS;
 
@@ -74,6 +74,8 @@ struct AuthorizerState {
     is_definition: bool,
     /// The statement drops or alters something, so SQLite reads the places of tables in the file.
     is_alteration: bool,
+    /// See [`Guard::additions`].
+    additions: Option<u32>,
     rejection: Option<String>,
     asks_for_connection_state: bool,
     /// The statement itself, or a default or a check, uses `last_insert_rowid()` or `changes()`.
@@ -109,6 +111,7 @@ impl Guard {
             touched: AccessedTables::default(),
             is_definition: false,
             is_alteration: false,
+            additions: Some(0),
             rejection: None,
             asks_for_connection_state: false,
             asks_for_last_write: false,
@@ -183,6 +186,16 @@ impl Guard {
     /// The virtual table that a statement compiled since the last call creates.
     pub fn take_virtual_table(&self) -> Option<String> {
         self.0.lock().virtual_table.take()
+    }
+
+    /// How many tables, indexes, views and triggers the statements since [`Guard::reset_additions`] create at most.
+    /// `None` if they may change the schema or the statistics in any other way.
+    pub fn additions(&self) -> Option<u32> {
+        self.0.lock().additions
+    }
+
+    pub fn reset_additions(&self) {
+        self.0.lock().additions = Some(0);
     }
 
     /// Whether a statement compiled since [`Guard::take_touched`] has a recursive query.
@@ -266,6 +279,7 @@ impl AuthorizerState {
             self.directive = Some(directive);
             // The directive may change the tables that later statements use.
             self.touched.schema |= directive.changes_statements();
+            self.additions = self.additions.filter(|_| matches!(directive, Directive::Begin | Directive::Commit));
             return Authorization::Ignore;
         }
         self.note(&context.action);
@@ -339,6 +353,7 @@ impl AuthorizerState {
                 // SQLite reports a change of the schema as writes to its own tables.
                 if table_name.starts_with("sqlite_") && *table_name != SEQUENCES {
                     self.touched.schema = true;
+                    self.additions = self.additions.filter(|_| is_schema_table(table_name));
                 } else if !self.touched.writes.contains(*table_name) {
                     self.touched.writes.insert((*table_name).to_owned());
                 }
@@ -354,6 +369,15 @@ impl AuthorizerState {
             AuthAction::Recursive => self.is_recursive = true,
             AuthAction::Select | AuthAction::Pragma { .. } => {}
             _ => {
+                self.additions = match action {
+                    AuthAction::CreateTable { .. }
+                    | AuthAction::CreateIndex { .. }
+                    | AuthAction::CreateView { .. }
+                    | AuthAction::CreateTrigger { .. } => self.additions.and_then(|count| count.checked_add(1)),
+                    // `CREATE INDEX` fills its index.
+                    AuthAction::Reindex { .. } if self.is_definition => self.additions,
+                    _ => None,
+                };
                 (self.touched.schema, self.is_definition) = (true, true);
                 // After a rollback, the same schema version can stand for another schema.
                 self.catalog = None;

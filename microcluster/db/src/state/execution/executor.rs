@@ -1,6 +1,7 @@
 //! Executes requests on a write connection. Separates deterministic outcomes, which are the same on every member, from
 //! local failures.
 
+mod additions;
 mod applier_names;
 mod autoincrement;
 mod brief;

@@ -24,6 +24,9 @@ impl Executor {
     pub(super) fn check_schema(&self, scope: Scope) -> Result<(), Stop> {
         let engine = self.engine();
         let rules = self.rules.get();
+        if self.has_only_added(&format!("{} OR {}", is_reserved("name", rules), mentions_reserved("sql")))? {
+            return Ok(());
+        }
         if scope == Scope::Core {
             self.reserved.replace(None);
         } else if self.reserved.borrow().as_ref() != Some(&reserved(engine, rules)?) {
@@ -44,12 +47,10 @@ impl Executor {
 /// Why a foreign key of the schema is rejected: it refers to a table of the cluster.
 pub(crate) fn rejected_key(connection: &Connection, rules: Rules) -> rusqlite::Result<Option<String>> {
     // The text of a definition names its parents, and is much quicker to search than the pragma.
-    let mentions =
-        [CORE_PREFIX, BOOKKEEPING_PREFIX, PRAGMA_PREFIX].map(|prefix| format!("instr(lower(s.sql), '{prefix}')"));
     let sql = format!(
         "SELECT s.name, f.\"table\" FROM sqlite_schema s JOIN pragma_foreign_key_list(s.name) f
          WHERE s.type = 'table' AND ({}) AND NOT {} AND {}",
-        mentions.join(" OR "),
+        mentions_reserved("s.sql"),
         is_reserved("s.name", rules),
         is_reserved("f.\"table\"", rules),
     );
@@ -60,6 +61,12 @@ pub(crate) fn rejected_key(connection: &Connection, rules: Rules) -> rusqlite::R
              alone, or refer to a table of the product with these names"
         )
     }))
+}
+
+/// An SQL condition: whether a definition may contain a reserved name.
+fn mentions_reserved(sql: &str) -> String {
+    let prefixes = [CORE_PREFIX, BOOKKEEPING_PREFIX, PRAGMA_PREFIX];
+    prefixes.map(|prefix| format!("instr(lower({sql}), '{prefix}')")).join(" OR ")
 }
 
 /// SQLite's table-valued functions for pragmas. A virtual table with such a name would replace the function.
