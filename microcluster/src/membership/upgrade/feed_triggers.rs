@@ -39,7 +39,7 @@ impl Upgrades {
         if !self.has_application_schema(cluster) {
             return Ok(None);
         }
-        let error = match self.feeds.are_made(&self.app_db, cluster.updates()).await {
+        let error = match self.feeds.are_made(&self.app_db, cluster).await {
             Ok(true) => return Ok(None),
             Ok(false) => None,
             Err(db::Error::Other { message, .. }) => Some(message),
@@ -64,21 +64,23 @@ impl Upgrades {
         if !self.has_application_schema(&cluster) || cluster.is_behind(&self.serves_since) {
             return Ok(false);
         }
-        self.feeds.make(&self.app_db, cluster.updates()).await.map(|()| true)
+        self.feeds.make(&self.app_db, &cluster).await.map(|()| true)
     }
 
     /// Applies an upgrade while the application may write. Its log entry also drops the feed triggers that would block
     /// it, and creates the new ones.
     pub(super) async fn upgrade_with_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
         let reached = upgrade.from.highest(&upgrade.to);
-        let mut plans_triggers = self.has_application_schema(&reached) && !self.has_application_schema(&upgrade.from);
+        let changes_triggers =
+            !self.has_application_schema(&upgrade.from) || self.feeds.changes_form(&upgrade.from, &reached);
+        let mut plans_triggers = self.has_application_schema(&reached) && changes_triggers;
         let mut first = String::new();
         loop {
             let mut finally = upgrade.finally.to_owned();
             if plans_triggers {
                 let texts =
                     self.system_db.internal().application_texts(Upgrade { first: &first, ..upgrade.clone() }).await?;
-                let triggers = self.feeds.triggers_after(&self.app_db, texts, reached.updates()).await?;
+                let triggers = self.feeds.triggers_after(&self.app_db, texts, &reached).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }
             let attempt = Upgrade { first: &first, finally: &finally, ..upgrade.clone() };

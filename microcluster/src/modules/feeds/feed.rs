@@ -22,12 +22,13 @@ use serde_json::value::RawValue;
 use super::history::{Columns, History};
 use super::retention::Kept;
 use super::type_erased::Histories;
-use crate::db::{self, AsInternal, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
+use crate::db::{self, AsInternal, Consistency, Counter, Database, Level, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
 use crate::mistakes::warn_once;
 use schema_index::SchemaIndex;
 use selection::Selection;
 use trigger_plan::{check_tables, plan};
+use triggers::Form;
 
 /// The most bytes of a feed's name.
 const NAME_BYTES_MAX: usize = 40;
@@ -264,9 +265,14 @@ impl Feeds {
         histories.run(database).await
     }
 
-    /// Whether this replica has the triggers of all feeds, for a cluster with so many schema updates.
-    pub async fn are_made(&self, database: &Database, schema: u64) -> Result<bool, db::Error> {
-        Ok(self.missing(database, schema).await?.is_empty())
+    /// Whether this replica has the triggers of all feeds, for a cluster at this level.
+    pub async fn are_made(&self, database: &Database, cluster: &Level) -> Result<bool, db::Error> {
+        Ok(self.missing(database, cluster).await?.is_empty())
+    }
+
+    /// Whether an upgrade between these levels changes the form of the triggers.
+    pub fn changes_form(&self, from: &Level, to: &Level) -> bool {
+        !self.is_empty() && Form::of(from) != Form::of(to)
     }
 
     /// Makes `database` reject a client's schema change after which a feed could not follow its tables.
@@ -283,9 +289,9 @@ impl Feeds {
     }
 
     /// Makes the tables and triggers that are missing.
-    pub async fn make(&self, database: &Database, schema: u64) -> Result<(), db::Error> {
+    pub async fn make(&self, database: &Database, cluster: &Level) -> Result<(), db::Error> {
         for _ in 0..ATTEMPTS_MAX {
-            let missing = self.missing(database, schema).await?;
+            let missing = self.missing(database, cluster).await?;
             if missing.is_empty() {
                 return self.warn_of_invalid_columns(database).await;
             }
@@ -322,10 +328,10 @@ impl Feeds {
         &self,
         database: &Database,
         texts: Vec<String>,
-        schema: u64,
+        cluster: &Level,
     ) -> Result<Option<String>, db::Error> {
         let parts = texts.into_iter().map(Statement::new).collect();
-        let Some(Ok(Ok(plans))) = database.internal().try_on_schema(parts, self.plans(schema)).await? else {
+        let Some(Ok(Ok(plans))) = database.internal().try_on_schema(parts, self.plans(cluster)).await? else {
             return Ok(None);
         };
         Ok((!plans.is_empty()).then(|| plans.join(";\n")))
@@ -337,19 +343,20 @@ impl Feeds {
         Ok(database.query_row(Consistency::Local, sql, (feed,), |_| Ok(())).await?.is_some())
     }
 
-    async fn missing(&self, database: &Database, schema: u64) -> Result<Vec<String>, db::Error> {
-        let plans = database.read(Consistency::Local, self.plans(schema)).await?;
+    async fn missing(&self, database: &Database, cluster: &Level) -> Result<Vec<String>, db::Error> {
+        let plans = database.read(Consistency::Local, self.plans(cluster)).await?;
         plans.map_err(|reason| Error::internal(reason).into())
     }
 
     /// Finds the statements that a database lacks.
-    fn plans(&self, schema: u64) -> impl FnOnce(&Connection) -> rusqlite::Result<Plans> + Send + use<> {
+    fn plans(&self, cluster: &Level) -> impl FnOnce(&Connection) -> rusqlite::Result<Plans> + Send + use<> {
+        let (schema, form) = (cluster.updates(), Form::of(cluster));
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
         move |connection| {
             let names: Vec<&str> = feeds.iter().map(|(name, _)| &**name).collect();
             let ended = trigger_plan::end_others(connection, &names, schema)?;
             let index = SchemaIndex::read(connection)?;
-            let plans = feeds.iter().map(|(name, tables)| plan(&index, name, tables, schema));
+            let plans = feeds.iter().map(|(name, tables)| plan(&index, name, tables, schema, form));
             Ok(plans.chain([Ok(ended)]).filter_map(Result::transpose).collect())
         }
     }

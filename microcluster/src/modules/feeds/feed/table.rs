@@ -1,10 +1,13 @@
 //! Inspects a table for a feed: its columns, its key, and which rows a `REPLACE` can delete.
 
+use microcluster_client::sql::tokens::{statement_tokens, unquoted};
+
 use super::schema_index::{SchemaIndex, TableListRow};
 use crate::db::{identifier, tokens};
 
 /// SQLite's functions take that many arguments, two for each column.
 const COLUMNS_MAX: usize = 500;
+const ROWID_NAMES: [&str; 3] = ["rowid", "_rowid_", "oid"];
 
 /// Why a feed cannot follow a table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +45,9 @@ pub(super) struct FeedTable {
     /// Conditions that match the rows conflicting with `NEW`, which a `REPLACE` of `NEW` deletes. Rows with the same
     /// key are excluded, because the change to `NEW` already covers them.
     pub conflicts: Vec<String>,
+    /// An `UPDATE` changes a key or conflicts with another row only if it sets one of these. `None` if a unique index
+    /// uses a generated column, which may depend on any other.
+    pub identifying_columns: Option<Vec<String>>,
     /// The table has triggers of the application, which may write to it in the middle of a statement.
     pub has_triggers: bool,
 }
@@ -58,6 +64,7 @@ pub(super) struct FeedColumn {
     pub is_long: bool,
     /// Whether values that are equal for SQLite are the same in JSON too.
     is_exact: bool,
+    is_generated: bool,
 }
 
 impl FeedTable {
@@ -70,14 +77,14 @@ impl FeedTable {
         }
         let indexes = unique_indexes(schema, &name)?;
         let has_key_index = indexes.iter().any(|index| index.is_key);
-        let sql = "SELECT name, type, pk FROM pragma_table_xinfo(?1) WHERE hidden <> 1";
+        let sql = "SELECT name, type, pk, hidden > 1 FROM pragma_table_xinfo(?1) WHERE hidden <> 1";
         let mut statement = schema.connection.prepare(sql)?;
         let read = |row: &rusqlite::Row<'_>| {
             let (name, declared, place): (String, String, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
             // An INTEGER PRIMARY KEY without an index is another name of the rowid.
             let is_rowid = place > 0 && !without_rowid && !has_key_index;
             let column = if is_rowid { FeedColumn::rowid(&name) } else { FeedColumn::new(name, &declared, is_strict) };
-            Ok((place, column))
+            Ok((place, FeedColumn { is_generated: row.get(3)?, ..column }))
         };
         let columns: Vec<(i64, FeedColumn)> = statement.query_map([&name], read)?.collect::<rusqlite::Result<_>>()?;
         if columns.len() > COLUMNS_MAX {
@@ -96,6 +103,7 @@ impl FeedTable {
                 conflicts.push(format!("{}.{rowid} = NEW.{rowid}", identifier(&name)));
             }
         }
+        let identifying_columns = identifying_columns(&columns, &key, &indexes);
         for index in indexes {
             let is_detectable = index.is_key && key.iter().all(|column| column.is_exact) && index.is_binary();
             if !is_detectable {
@@ -103,7 +111,7 @@ impl FeedTable {
             }
         }
         let has_triggers = schema.triggered.contains(&name);
-        Ok(FeedTable { name, columns, key, conflicts, has_triggers })
+        Ok(FeedTable { name, columns, key, conflicts, identifying_columns, has_triggers })
     }
 }
 
@@ -120,11 +128,13 @@ impl FeedColumn {
             reals: if is_strict { !is_integer && !is_text && declared != "BLOB" } else { is_integer || !is_text },
             is_long: !is_strict || is_text || is_free,
             is_exact: is_integer || is_text || !is_free,
+            is_generated: false,
         }
     }
 
     fn rowid(name: &str) -> FeedColumn {
-        FeedColumn { name: name.to_owned(), blobs: false, reals: false, is_long: false, is_exact: true }
+        let name = name.to_owned();
+        FeedColumn { name, blobs: false, reals: false, is_long: false, is_exact: true, is_generated: false }
     }
 }
 
@@ -144,6 +154,13 @@ impl Index {
         self.columns.iter().all(|(_, collation)| collation.eq_ignore_ascii_case("BINARY"))
     }
 
+    /// Whether the index has this column, or its condition may name it.
+    fn uses(&self, column: &str) -> bool {
+        let indexed = self.columns.iter().filter_map(|(name, _)| name.clone());
+        let named = self.condition.iter().flat_map(|condition| statement_tokens(condition)).filter_map(unquoted);
+        indexed.chain(named).any(|name| name.eq_ignore_ascii_case(column))
+    }
+
     /// NULL is equal to nothing, in a unique index as in this condition.
     fn conflict(&self, table: &str) -> Result<String, TableError> {
         let table = identifier(table);
@@ -156,6 +173,14 @@ impl Index {
         parts.extend(self.condition.as_ref().map(|condition| format!("({condition})")));
         Ok(parts.join(" AND "))
     }
+}
+
+fn identifying_columns(columns: &[FeedColumn], key: &[FeedColumn], indexes: &[Index]) -> Option<Vec<String>> {
+    let identifies = |column: &&FeedColumn| {
+        key.iter().any(|part| part.name == column.name) || indexes.iter().any(|index| index.uses(&column.name))
+    };
+    let names = columns.iter().filter(identifies).map(|column| (!column.is_generated).then(|| column.name.clone()));
+    names.chain(ROWID_NAMES.map(|name| Some(name.to_owned()))).collect()
 }
 
 fn unique_indexes(schema: &SchemaIndex<'_>, table: &str) -> rusqlite::Result<Vec<Index>> {
@@ -193,7 +218,7 @@ fn condition(sql: &str) -> Option<String> {
 /// The name of the rowid that no column has.
 fn rowid_name(columns: &[FeedColumn]) -> Result<&'static str, TableError> {
     let is_free = |name: &&&str| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
-    ["rowid", "_rowid_", "oid"].iter().find(is_free).copied().ok_or(TableError::Rowid)
+    ROWID_NAMES.iter().find(is_free).copied().ok_or(TableError::Rowid)
 }
 
 /// A text as SQL has it.

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use proptest::prelude::*;
-use rusqlite::Connection;
+use rusqlite::{Connection, StatementStatus};
 
 use super::schema_index::SchemaIndex;
 use super::table::TableError;
 use super::trigger_plan::{self, check_tables, end_others};
+use super::triggers::Form;
 use super::{Feed, Feeds};
+use crate::db::Level;
 use crate::fuzz::cases;
 
 /// Tables of every kind, each with the columns `a`, `b` and `c`, which random statements write.
-const TABLES: [&str; 10] = [
+const TABLES: [&str; 13] = [
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b, c)",
     "CREATE TABLE t (a TEXT PRIMARY KEY, b TEXT UNIQUE, c INTEGER) STRICT",
     "CREATE TABLE t (a, b UNIQUE, c, UNIQUE (b, c))",
@@ -24,6 +26,10 @@ const TABLES: [&str; 10] = [
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b, c, d AS (lower(b)) UNIQUE, e TEXT DEFAULT 'it''s' )",
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b, c); CREATE UNIQUE INDEX i ON t (b, c COLLATE NOCASE) WHERE (c > 1 OR b = 'WHERE')",
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b UNIQUE, c REFERENCES t (a) ON DELETE CASCADE ON UPDATE SET NULL)",
+    "CREATE TABLE t (a INTEGER PRIMARY KEY, b, c, d AS (b || c) UNIQUE)",
+    "CREATE TABLE t (a TEXT PRIMARY KEY NOT NULL, b, c); CREATE UNIQUE INDEX i ON t (b) WHERE \"C\" > 1",
+    "CREATE TABLE t (a INTEGER PRIMARY KEY, b UNIQUE, c);
+     CREATE TRIGGER before BEFORE UPDATE OF c ON t BEGIN UPDATE OR REPLACE t SET b = NEW.c WHERE a = NEW.a; END",
     // The application's own triggers write to the table while a statement does.
     "CREATE TABLE t (a TEXT PRIMARY KEY NOT NULL, b UNIQUE, c);
      CREATE TRIGGER before BEFORE INSERT ON t WHEN NEW.c = 1 BEGIN REPLACE INTO t (a, b) VALUES (NEW.b, 'x'); END;
@@ -31,7 +37,7 @@ const TABLES: [&str; 10] = [
 ];
 
 fn plan(db: &Connection, feed: &str, tables: &[String], schema: u64) -> Result<Option<String>, String> {
-    trigger_plan::plan(&SchemaIndex::read(db).unwrap(), feed, tables, schema)
+    trigger_plan::plan(&SchemaIndex::read(db).unwrap(), feed, tables, schema, Form::Split)
 }
 
 fn followed(schema: &str) -> Connection {
@@ -186,6 +192,58 @@ fn a_changed_key_is_a_deletion_and_a_put() {
 }
 
 #[test]
+fn an_update_reports_the_rows_that_it_replaces() {
+    for (schema, assignment, expected) in [
+        ("(a TEXT PRIMARY KEY, b, c)", "oid = 1", r#""1""#),
+        ("(a INTEGER PRIMARY KEY, b, c UNIQUE)", "C = 1", "1"),
+        ("(a INTEGER PRIMARY KEY, b, c, d AS (b || c) UNIQUE)", "c = 1", "1"),
+        ("(a INTEGER PRIMARY KEY, b, c); CREATE UNIQUE INDEX i ON t (b) WHERE [C] = 1", "c = 1", "1"),
+    ] {
+        let db = followed(&format!("CREATE TABLE t {schema}"));
+        db.execute_batch("INSERT INTO t (a, b, c) VALUES (1, 'x', 1), (2, 'x', 2)").unwrap();
+        db.execute_batch(&format!("UPDATE OR REPLACE t SET {assignment} WHERE c = 2")).unwrap();
+        let [deletion, put] = &changes(&db, 2)[..] else { panic!("{schema}: {:?}", changes(&db, 2)) };
+        assert!(*deletion == format!("delete {expected}") && put.starts_with("put "), "{schema}: {deletion}, {put}");
+    }
+}
+
+#[test]
+fn an_update_of_other_columns_costs_no_more_with_unique_keys() {
+    let steps = |schema: &str| {
+        let db = followed(&format!("CREATE TABLE t {schema}"));
+        let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100)
+                    INSERT INTO t SELECT i, i, i FROM n";
+        db.execute_batch(fill).unwrap();
+        let mut update = db.prepare("UPDATE t SET c = 0").unwrap();
+        assert_eq!((update.execute([]).unwrap(), changes(&db, 100).len()), (100, 100));
+        update.get_status(StatementStatus::VmStep)
+    };
+    let plain = steps("(a INTEGER PRIMARY KEY, b TEXT, c)");
+    for schema in [
+        "(a TEXT PRIMARY KEY, b TEXT UNIQUE, c)",
+        "(a TEXT PRIMARY KEY, b TEXT, c); CREATE UNIQUE INDEX i ON t (b) WHERE a > ''",
+    ] {
+        assert!(steps(schema) < plain * 3 / 2, "{schema}: {} instead of {plain} steps", steps(schema));
+    }
+}
+
+#[test]
+fn the_triggers_change_their_form_with_the_level_of_the_cluster() {
+    let db = Connection::open_in_memory().unwrap();
+    db.execute_batch("CREATE TABLE t (a TEXT PRIMARY KEY)").unwrap();
+    let feeds = Feeds::new(&[("f".to_owned(), Feed::of(["t"]))]);
+    let plans = |internal| feeds.plans(&Level { internal, ..Level::default() })(&db).unwrap().unwrap().concat();
+    let earlier = plans(Level::FLOOR);
+    assert!(earlier.contains("form 1 */") && !earlier.contains("UPDATE OF") && !earlier.contains(":rekey"));
+    db.execute_batch(&format!("{earlier}; INSERT INTO t VALUES ('a')")).unwrap();
+    db.execute_batch(&format!("{}; UPDATE t SET a = 'b'", plans(Level::EXACT_GUARDS))).unwrap();
+    assert_eq!(plans(Level::FLOOR) + &plans(Level::EXACT_GUARDS), "");
+    assert_eq!(changes(&db, 0), [r#"put "a" {"a":"a"}"#, r#"delete "a""#, r#"put "b" {"a":"b"}"#]);
+    let gaps = db.query_one("SELECT count(*) FROM feed_f WHERE number > 0 AND at IS NULL", [], |row| row.get(0));
+    assert_eq!(gaps, Ok(0), "the history continues");
+}
+
+#[test]
 fn triggers_are_made_again_for_other_columns() {
     let db = followed("CREATE TABLE t (a INTEGER PRIMARY KEY)");
     assert!(!install(&db, 1));
@@ -272,7 +330,8 @@ fn checking_a_schema_is_linear_in_the_number_of_feeds() {
         let tables: Vec<_> = (0..count).map(|number| (format!("f{number}"), vec![format!("t{number}")])).collect();
         (0..count).for_each(|number| db.execute_batch(&format!("CREATE TABLE t{number} (a UNIQUE)")).unwrap());
         let feeds = Feeds::new(&Vec::from_iter(tables.iter().map(|(name, tables)| (name.clone(), Feed::of(tables)))));
-        db.execute_batch(&feeds.plans(1)(&db).unwrap().unwrap().join(";")).unwrap();
+        let level = Level { internal: Level::EXACT_GUARDS, ..Level::default() };
+        db.execute_batch(&feeds.plans(&level)(&db).unwrap().unwrap().join(";")).unwrap();
         let steps = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&steps);
         let count_step = move || {
@@ -281,7 +340,7 @@ fn checking_a_schema_is_linear_in_the_number_of_feeds() {
         };
         db.progress_handler(1, Some(count_step)).unwrap();
         check_tables(&db, &tables).unwrap();
-        assert_eq!(feeds.plans(1)(&db).unwrap(), Ok(Vec::new()));
+        assert_eq!(feeds.plans(&level)(&db).unwrap(), Ok(Vec::new()));
         steps.load(Ordering::Relaxed)
     });
     assert!(many < 11 * few, "{few} and {many} steps of SQLite's virtual machine");

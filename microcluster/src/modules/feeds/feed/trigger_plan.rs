@@ -6,11 +6,8 @@ use rusqlite::Connection;
 
 use super::schema_index::SchemaIndex;
 use super::table::{FeedTable, TableError, literal};
-use super::triggers::Names;
+use super::triggers::{Form, Names, Trigger};
 use crate::db::identifier;
-
-/// The form of the triggers. A later version of this crate that writes other triggers has a higher number.
-const FORM: u64 = 1;
 
 /// The table of the changes of a feed, as SQL.
 pub(super) fn changes_table(feed: &str) -> String {
@@ -43,21 +40,26 @@ pub(super) fn plan(
     feed: &str,
     tables: &[String],
     schema: u64,
+    form: Form,
 ) -> Result<Option<String>, String> {
     let names = Names::new(feed);
     let objects = index.objects_of([&names.changes, &names.notes], &names.prefix);
-    let wanted = Stamp { schema, form: FORM };
+    let wanted = Stamp { schema, form: form as u64 };
     let (mut steps, mut known) = (Vec::new(), Vec::new());
     let mut expected = HashSet::new();
     let (mut keys, mut is_new_to_feed) = (1, false);
     for name in tables {
         let table = FeedTable::read(index, name).map_err(|source| cannot_follow(feed, name, &source))?;
         keys = keys.max(table.key.len());
-        let triggers = names.triggers(&table, &wanted.to_string());
+        let triggers = names.triggers(&table, form, &wanted.to_string());
         is_new_to_feed |= !triggers.iter().any(|trigger| objects.contains_key(&trigger.name));
+        let is_outdated = |trigger: &Trigger| {
+            objects.get(&trigger.name).is_none_or(|text| *text != trigger.sql && Stamp::of(text) <= wanted)
+        };
+        // The triggers of a table are replaced together, because they depend on each other and on their order.
+        let are_outdated = triggers.iter().any(is_outdated);
         for trigger in triggers {
-            let text = objects.get(&trigger.name);
-            if text.is_none_or(|text| *text != trigger.sql && Stamp::of(text) <= wanted) {
+            if are_outdated {
                 steps.push(format!("DROP TRIGGER IF EXISTS {}", identifier(&trigger.name)));
                 steps.push(trigger.sql);
             }

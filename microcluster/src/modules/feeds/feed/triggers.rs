@@ -1,10 +1,11 @@
 //! The triggers that record a table's changes. They are ordinary SQL, so every member applies them identically.
 //!
 //! SQLite fires no delete trigger for a row that a `REPLACE` removes. A BEFORE trigger therefore notes the rows that
-//! conflict with the new one, and the AFTER trigger reports those that no longer exist.
+//! conflict with the new one, and the AFTER trigger reports those that no longer exist. An `UPDATE` runs these
+//! triggers only if it sets a column that identifies rows.
 
 use super::table::{FeedColumn, FeedTable, literal};
-use crate::db::identifier;
+use crate::db::{Level, identifier};
 
 /// A put of a row with longer values has no row: read it from its table.
 const ROW_BYTES_MAX: usize = 1 << 20;
@@ -13,6 +14,20 @@ const ROW_BYTES_MAX: usize = 1 << 20;
 const NOTES_MAX: usize = 16;
 /// The time of the log entry, in milliseconds since 1970.
 const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
+
+/// The form of the triggers. A later release that writes other triggers adds a higher number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Only for 0.2.0: every `UPDATE` looks for replaced rows. That release maintains no other form.
+    Combined = 1,
+    Split = 2,
+}
+
+impl Form {
+    pub fn of(cluster: &Level) -> Form {
+        if cluster.internal >= Level::EXACT_GUARDS { Form::Split } else { Form::Combined }
+    }
+}
 
 /// One trigger.
 #[derive(Debug)]
@@ -37,9 +52,13 @@ impl Names {
         Names { notes: format!("{changes}:replaced"), prefix: format!("{changes}:"), changes }
     }
 
-    /// All triggers of a table. `stamp` is a comment in each.
-    pub fn triggers(&self, table: &FeedTable, stamp: &str) -> Vec<Trigger> {
-        let writer = Writer { names: self, table };
+    /// All triggers of a table, in the order of their creation. `stamp` is a comment in each.
+    pub fn triggers(&self, table: &FeedTable, form: Form, stamp: &str) -> Vec<Trigger> {
+        let writer = Writer { names: self, table, form };
+        let rekeying = match table.identifying_columns.as_ref().filter(|_| form == Form::Split) {
+            Some(columns) => format!("UPDATE OF {}", list(columns.iter().map(|column| identifier(column)))),
+            None => "UPDATE".to_owned(),
+        };
         let notes_rows = !table.conflicts.is_empty();
         let (old, new) = (writer.key("OLD"), writer.key("NEW"));
         let mut triggers = Vec::new();
@@ -55,7 +74,8 @@ impl Names {
         };
         if notes_rows {
             trigger("before insert", "BEFORE INSERT", writer.note());
-            trigger("before update", "BEFORE UPDATE", writer.note());
+            let statements = writer.load_new_row().into_iter().chain(writer.note()).collect();
+            trigger("before update", &format!("BEFORE {rekeying}"), statements);
         }
         let mut inserted = Vec::new();
         let mut updated = Vec::new();
@@ -69,7 +89,9 @@ impl Names {
         }
         inserted.push(writer.put());
         updated.push(format!("{} WHERE {old} IS NOT {new}", writer.delete(&old)));
-        updated.push(writer.put());
+        if form == Form::Combined {
+            updated.push(writer.put());
+        }
         if notes_rows && table.has_triggers {
             // Such a trigger may have written this row after the trigger above looked for rows in the way.
             inserted.push(writer.note_row("NEW"));
@@ -77,7 +99,14 @@ impl Names {
         }
         deleted.push(writer.delete(&old));
         trigger("insert", "AFTER INSERT", inserted);
-        trigger("update", "AFTER UPDATE", updated);
+        match form {
+            Form::Combined => trigger("update", "AFTER UPDATE", updated),
+            Form::Split => {
+                trigger("update", "AFTER UPDATE", vec![writer.put()]);
+                // SQLite fires the newest trigger first, so the deletions precede the put.
+                trigger("rekey", &format!("AFTER {rekeying}"), updated);
+            }
+        }
         trigger("delete", "AFTER DELETE", deleted);
         triggers
     }
@@ -86,6 +115,7 @@ impl Names {
 struct Writer<'a> {
     names: &'a Names,
     table: &'a FeedTable,
+    form: Form,
 }
 
 impl Writer<'_> {
@@ -105,6 +135,14 @@ impl Writer<'_> {
             identifier(&self.names.changes),
             literal(&self.table.name),
         )
+    }
+
+    /// SQLite computes the generated columns of a `BEFORE UPDATE` trigger as if each unchanged column that no trigger
+    /// names were NULL.
+    fn load_new_row(&self) -> Option<String> {
+        let columns = self.table.columns.iter().map(|column| format!("NEW.{}", identifier(&column.name)));
+        let is_needed = self.form == Form::Split && self.table.identifying_columns.is_none();
+        is_needed.then(|| format!("SELECT {}", list(columns)))
     }
 
     /// Notes the rows in the way of `NEW`, after those of the writes before it were reported.
@@ -161,14 +199,14 @@ impl Writer<'_> {
     /// The key of a row as JSON: a value, or a list of the values of several columns.
     fn key(&self, row: &str) -> String {
         match &self.table.key[..] {
-            [column] => format!("json_quote({})", value(row, column)),
-            columns => format!("json_array({})", list(columns.iter().map(|column| value(row, column)))),
+            [column] => format!("json_quote({})", self.value(row, column)),
+            columns => format!("json_array({})", list(columns.iter().map(|column| self.value(row, column)))),
         }
     }
 
     fn row(&self) -> String {
         let columns = &self.table.columns;
-        let fields = columns.iter().map(|column| format!("{}, {}", literal(&column.name), value("NEW", column)));
+        let fields = columns.iter().map(|column| format!("{}, {}", literal(&column.name), self.value("NEW", column)));
         let row = format!("json_object({})", list(fields));
         let long = columns.iter().filter(|column| column.is_long);
         let lengths: Vec<String> =
@@ -178,24 +216,29 @@ impl Writer<'_> {
         }
         format!("CASE WHEN {} <= {ROW_BYTES_MAX} THEN {row} END", lengths.join(" + "))
     }
-}
 
-/// A value for a JSON function, as the daemon's API writes values: a blob as `x'00ff'`, an infinite number as `Inf`,
-/// and a real with all its digits.
-fn value(row: &str, column: &FeedColumn) -> String {
-    let value = format!("{row}.{}", identifier(&column.name));
-    let mut cases = String::new();
-    if column.blobs {
-        cases.push_str(&format!(" WHEN 'blob' THEN 'x''' || lower(hex({value})) || ''''"));
+    /// A value for a JSON function, as the daemon's API writes values: a blob as `x'00ff'`, an infinite number as
+    /// `Inf`, and a real with all its digits.
+    fn value(&self, row: &str, column: &FeedColumn) -> String {
+        let value = format!("{row}.{}", identifier(&column.name));
+        let blob = format!("'x''' || lower(hex({value})) || ''''");
+        if self.form == Form::Split && column.blobs && !column.reals {
+            // Blobs sort after all other values, and a comparison is cheaper than a call.
+            return format!("CASE WHEN {value} >= x'' THEN {blob} ELSE {value} END");
+        }
+        let mut cases = String::new();
+        if column.blobs {
+            cases.push_str(&format!(" WHEN 'blob' THEN {blob}"));
+        }
+        if column.reals {
+            cases.push_str(&format!(
+                " WHEN 'real' THEN CASE WHEN abs({value}) = 9e999 THEN iif({value} > 0, 'Inf', '-Inf') \
+                 WHEN CAST(format('%!.15g', {value}) AS REAL) = {value} THEN {value} \
+                 ELSE json(format('%!.17g', {value})) END"
+            ));
+        }
+        if cases.is_empty() { value } else { format!("CASE typeof({value}){cases} ELSE {value} END") }
     }
-    if column.reals {
-        cases.push_str(&format!(
-            " WHEN 'real' THEN CASE WHEN abs({value}) = 9e999 THEN iif({value} > 0, 'Inf', '-Inf') \
-             WHEN CAST(format('%!.15g', {value}) AS REAL) = {value} THEN {value} \
-             ELSE json(format('%!.17g', {value})) END"
-        ));
-    }
-    if cases.is_empty() { value } else { format!("CASE typeof({value}){cases} ELSE {value} END") }
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {
