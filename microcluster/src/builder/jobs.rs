@@ -165,6 +165,8 @@ impl Builder {
     /// - **Schedule.** The job runs when the member has started and caught up, after changes of `tables`, the schema or
     ///   the members, and once per interval. Runs never overlap, and changes coalesce. Make the job idempotent, and
     ///   check [`State::previous_run`] before you skip work.
+    /// - **Pauses.** If changes keep coming, a job that takes more than 10 ms pauses between its runs: for 100 times
+    ///   the excess, and at most for 5 s. [`State::wait_for_job`] and the interval end a pause.
     /// - **Other tables.** Unless `tables` is empty, the job also runs after changes of the tables that it has read,
     ///   except those that it writes itself.
     /// - **Failure.** A run fails if it returns an error, panics or times out, or if one of `tables` does not exist. It
@@ -173,7 +175,7 @@ impl Builder {
     /// - **Removal and shutdown.** No run starts once [`pre_remove`](crate::Hooks::pre_remove) or `on_stop` is due, so
     ///   the job does not undo these hooks. It runs again if the removal fails.
     /// - **Writes.** The daemon writes nothing to the Raft log for a run. The job's own writes are not fenced. If they
-    ///   keep triggering the job, the daemon logs a warning and slows it to one run per second.
+    ///   keep triggering the job, the daemon logs a warning and slows it to at most one run per second.
     ///
     /// [`State::wait_for_job`] waits for the runs that follow a write. Names, intervals and timeouts follow the rules
     /// of [`Builder::job`]. To watch only the members, pass `[""; 0]`.

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_tests::{Finished, finished, microctl_command};
 use microcluster::db::Consistency;
@@ -184,6 +184,34 @@ async fn periodic_runs_do_not_write_to_the_log() {
     eventually("50 runs", async || (RUNS.load(Ordering::SeqCst) >= runs + 50).then_some(()).ok_or("too few")).await;
     // A new leader writes a few entries of its own.
     assert!(database.seen_index() < index + 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_job_pauses_between_changes_unless_a_caller_waits() {
+    static RUNS: AtomicUsize = AtomicUsize::new(0);
+    let slow = async |state| {
+        RUNS.fetch_add(1, Ordering::SeqCst);
+        tokio::time::sleep(Duration::from_millis(40)).await;
+        render(state).await
+    };
+    let describe = move |builder: Builder| builder.schema([HOSTS]).member_job("hosts", ["hosts"], NEVER, slow);
+    let cluster = Cluster::start(1, describe).await;
+    let member = cluster.member(0);
+    let started_at = Instant::now();
+    for host in 10..20 {
+        add(member, &host.to_string()).await;
+        assert_eq!(statuses(member, "hosts", DEADLINE).await, [200]);
+    }
+    assert!(started_at.elapsed() < Duration::from_secs(20), "the callers have waited for pauses");
+
+    let (runs_before, started_at) = (RUNS.load(Ordering::SeqCst), Instant::now());
+    for host in 20..30 {
+        add(member, &host.to_string()).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let runs = RUNS.load(Ordering::SeqCst) - runs_before;
+    assert!(runs as u64 <= 3 + started_at.elapsed().as_secs() / 4, "{runs} runs");
+    converges(&cluster, &Vec::from_iter((10..30).map(|host| host.to_string())).join(" ")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -165,7 +165,7 @@ impl MemberJob {
         let jobs = &state.components().member_jobs;
         let interval = self.job.interval();
         let is_cache = self.job.cache().is_some();
-        let mut throttle = Throttle::of(&self.job);
+        let mut throttle = Throttle::new(is_cache);
         let mut is_periodic = false;
         let mut members = None;
         while let Some(phases) = self.wait_for_phase(node).await {
@@ -182,6 +182,7 @@ impl MemberJob {
             let follows_failure =
                 self.has_recovered_source.swap(false, Ordering::Relaxed) || self.previous_run() == PreviousRun::Failed;
             let watch = self.watch_run(state, node, task, std::mem::take(&mut is_periodic), members.clone());
+            let started_at = Instant::now();
             let ended = tokio::select! {
                 biased;
                 never = watch => match never {},
@@ -225,12 +226,13 @@ impl MemberJob {
             };
             let idle_since = Instant::now();
             tokio::select! {
-                _ = join(changed, sleep(throttle.coalescing_time())) => {}
+                _ = join(changed, sleep(throttle.pause_after(idle_since - started_at))) => {}
                 () = self.requested.notified() => {}
                 () = task.retry_due() => {}
                 () = due(interval.unwrap_or_default()), if is_scheduled => is_periodic = true,
             }
-            throttle.note(is_retriggered, idle_since.elapsed(), task);
+            throttle.note_idle(idle_since.elapsed());
+            throttle.note_retrigger(is_retriggered, task);
         }
     }
 
