@@ -9,6 +9,7 @@ mod first_admin;
 mod limits;
 mod member_requirements;
 mod pending_revocation;
+mod reload;
 pub(crate) mod removal;
 mod renewal;
 pub(crate) mod routes;
@@ -29,10 +30,8 @@ use crate::db::{self, AsInternal, Consistency, Database, Transaction};
 use crate::error::{Chain, Error};
 use crate::membership::join::token_encoding;
 use crate::membership::local::LocalMember;
-use crate::membership::observation::liveness::Liveness;
 use crate::membership::observation::shared_read::SharedRead;
 use crate::membership::tables::schema;
-use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 pub(crate) use credential_cache::Credential;
 use credential_cache::CredentialCache;
@@ -42,6 +41,7 @@ use credential_expiry::{CERTIFICATE_LIFETIME, INVITATION_LIFETIME, TOKEN_LIFETIM
 pub(crate) use first_admin::FirstAdminCredential;
 use member_requirements::MemberRequirements;
 pub(crate) use pending_revocation::Revoked;
+pub(crate) use reload::refresh_users;
 pub(crate) use sql_grants::{GrantTable, ModuleTables, includes};
 use table::{CredentialGrant, CredentialRow, Renewal};
 pub(crate) use token_hashing::TOKEN_PREFIX;
@@ -54,10 +54,6 @@ const ADMINS: &str = "admins";
 const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of the linearizable read that looks up an unknown credential.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a change, and before a retry.
-const PAUSE: Duration = Duration::from_millis(100);
-/// The longest sleep until the next expiry, because the clock of the machine may be set meanwhile.
-const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// The failure of [`Users::add`].
 #[derive(Debug, thiserror::Error)]
@@ -269,6 +265,11 @@ impl Users {
         if let Some(credential) = self.cache.find(kind, &fingerprint, now) {
             return Ok(Some(credential));
         }
+        self.refresh_changed().await?;
+        if let Some(credential) = self.cache.find(kind, &fingerprint, now) {
+            return Ok(Some(credential));
+        }
+        // It may have expired according to a wrong clock.
         self.refresh().await?;
         Ok(self.cache.find(kind, &fingerprint, now))
     }
@@ -295,28 +296,6 @@ impl Users {
             return Ok(owner);
         }
         Ok(name.to_owned())
-    }
-
-    /// Reloads all users and SQL permissions from the local replica.
-    pub async fn refresh(&self) -> Result<(), db::Error> {
-        // One at a time, so that an older result does not overwrite a newer one.
-        let _reading = self.cache.reading.lock().await;
-        self.refresh_sql_grants().await?;
-        if self.is_enabled() {
-            let rows = self.system_db.read(Consistency::Local, table::all).await?;
-            self.cache.replace(None, rows, self.local.now());
-        }
-        Ok(())
-    }
-
-    /// Catches up with the leader, and reloads the one user that has changed, or else everything.
-    pub async fn sync(&self, changed: Option<&Name>) -> Result<(), db::Error> {
-        self.system_db.linearize().await?;
-        let Some(name) = changed.filter(|_| self.is_enabled()) else { return self.refresh().await };
-        let (_reading, user) = (self.cache.reading.lock().await, name.clone());
-        let rows = self.system_db.read(Consistency::Local, move |db| table::of_user(db, &user)).await?;
-        self.cache.replace(Some(name), rows, self.local.now());
-        Ok(())
     }
 
     /// Makes all members [`sync`](Users::sync). Members that do not respond in time learn of the change from the log.
@@ -349,38 +328,6 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
         UserRecord::new(name, groups, credentials)
     };
     users.into_iter().map(record).collect()
-}
-
-/// Keeps the cached users in sync with the tables, and invalidates credentials when they expire.
-pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, task: Arc<Task>) {
-    task.repeat(UserRefresh { changes: users.system_db.watch_rows(table::TABLES), users, liveness }).await;
-}
-
-struct UserRefresh {
-    users: Arc<Users>,
-    liveness: Arc<Liveness>,
-    changes: db::Watch,
-}
-
-impl Periodic for UserRefresh {
-    const SCHEDULE: Schedule = Schedule { pause: PAUSE, ..Schedule::ESSENTIAL };
-
-    fn period(&self) -> Period {
-        let Some(expiry) = self.users.cache.next_expiry() else { return Period::Never };
-        Period::After(expiry.since(self.users.local.now()).unwrap_or_default().min(SLEEP_MAX))
-    }
-
-    async fn triggered(&mut self) -> bool {
-        tokio::select! {
-            changed = self.changes.changed() => changed.is_ok(),
-            // Credentials that had expired according to a wrong clock may be valid again.
-            () = self.liveness.time_changed.notified() => true,
-        }
-    }
-
-    async fn run(&mut self) -> Attempt {
-        self.users.refresh().await.into()
-    }
 }
 
 pub(crate) fn not_renewable() -> Error {

@@ -1,6 +1,6 @@
 //! An in-memory cache of all valid user credentials.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -71,11 +71,20 @@ pub(crate) struct Credential {
 
 #[derive(Debug, Default)]
 pub(crate) struct CredentialCache {
-    credentials: RwLock<HashMap<Fingerprint, Arc<Credential>>>,
+    credentials: RwLock<Credentials>,
     /// `None` until the table has been read.
     pub(super) sql_grants: RwLock<Option<Arc<GrantTable>>>,
-    /// Held while the tables are read.
-    pub(super) reading: Mutex<()>,
+    /// The number of the last change of a user that was read. Held while the tables are read, so that an older result
+    /// does not overwrite a newer one.
+    pub(super) last_change: Mutex<Option<i64>>,
+}
+
+/// The credentials with their indexes, so that a change reads no others.
+#[derive(Debug, Default)]
+struct Credentials {
+    all: HashMap<Fingerprint, Arc<Credential>>,
+    by_user: HashMap<Name, Vec<Fingerprint>>,
+    by_expiry: BTreeSet<(Timestamp, Fingerprint)>,
 }
 
 impl User {
@@ -219,22 +228,22 @@ fn substitute(full_name: &str) -> Name {
 impl CredentialCache {
     /// Whether there are no users, in which case no lookup is needed.
     pub fn is_empty(&self) -> bool {
-        self.credentials.read().is_empty()
+        self.credentials.read().all.is_empty()
     }
 
     /// The credential of this kind, if it is valid.
     pub fn find(&self, kind: CredentialKind, fingerprint: &Fingerprint, now: Timestamp) -> Option<Arc<Credential>> {
-        let found = self.credentials.read().get(fingerprint).filter(|credential| credential.kind == kind)?.clone();
+        let found = self.credentials.read().all.get(fingerprint).filter(|credential| credential.kind == kind)?.clone();
         (found.expires_at > now).then_some(found)
     }
 
     /// When the next credential expires.
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.credentials.read().values().map(|credential| credential.expires_at).min()
+        self.credentials.read().by_expiry.first().map(|(expires_at, _)| *expires_at)
     }
 
-    /// Replaces the credentials of all users, or `only` those of one, and cancels those that are no longer valid.
-    pub(super) fn replace(&self, only: Option<&Name>, (users, rows): table::Rows, now: Timestamp) {
+    /// Replaces the credentials of all users, or `only` those of some, and cancels all that are no longer valid.
+    pub(super) fn replace(&self, only: Option<&HashSet<Name>>, (users, rows): table::Rows, now: Timestamp) {
         let groups: HashMap<&Name, &Vec<Name>> = users.iter().map(|(name, groups)| (name, groups)).collect();
         let mut valid = HashMap::new();
         let mut current = self.credentials.write();
@@ -244,20 +253,46 @@ impl CredentialCache {
                 continue;
             }
             let user = User::new(name, (*groups).clone());
-            let known = current.get(&row.fingerprint).filter(|known| known.user == user);
+            let known = current.all.get(&row.fingerprint).filter(|known| known.user == user);
             let new = || {
                 let credential = Credential::new(user, row.kind, row.fingerprint, row.expires_at);
                 Arc::new(Credential { renewal_due_at: row.renewal_due_at(), ..credential })
             };
             valid.insert(row.fingerprint, known.cloned().unwrap_or_else(new));
         }
-        let is_gone = |fingerprint: &Fingerprint, credential: &mut Arc<Credential>| {
-            only.is_none_or(|name| *name == credential.user.name) && !valid.contains_key(fingerprint)
+        let mut gone: Vec<Fingerprint> = match only {
+            Some(names) => names.iter().filter_map(|name| current.by_user.get(name)).flatten().copied().collect(),
+            None => current.all.keys().copied().collect(),
         };
-        current.extract_if(is_gone).for_each(|(_, gone)| gone.ended.cancel());
+        let expired = current.by_expiry.iter().take_while(|(expires_at, _)| *expires_at <= now);
+        gone.extend(expired.map(|(_, fingerprint)| *fingerprint));
+        gone.iter().filter(|fingerprint| !valid.contains_key(*fingerprint)).for_each(|gone| current.cancel(gone));
         for (fingerprint, credential) in valid {
-            let replaced = current.insert(fingerprint, Arc::clone(&credential));
-            replaced.filter(|old| !Arc::ptr_eq(old, &credential)).inspect(|old| old.ended.cancel());
+            if !current.all.get(&fingerprint).is_some_and(|known| Arc::ptr_eq(known, &credential)) {
+                current.cancel(&fingerprint);
+                current.insert(credential);
+            }
+        }
+    }
+}
+
+impl Credentials {
+    fn insert(&mut self, credential: Arc<Credential>) {
+        self.by_user.entry(credential.user.name.clone()).or_default().push(credential.fingerprint);
+        self.by_expiry.insert((credential.expires_at, credential.fingerprint));
+        self.all.insert(credential.fingerprint, credential);
+    }
+
+    /// Removes a credential, and closes everything that was opened with it.
+    fn cancel(&mut self, fingerprint: &Fingerprint) {
+        let Some(credential) = self.all.remove(fingerprint) else { return };
+        credential.ended.cancel();
+        self.by_expiry.remove(&(credential.expires_at, *fingerprint));
+        if let Some(own) = self.by_user.get_mut(&credential.user.name) {
+            own.retain(|other| other != fingerprint);
+            if own.is_empty() {
+                self.by_user.remove(&credential.user.name);
+            }
         }
     }
 }
@@ -300,7 +335,7 @@ mod tests {
         let (of_alice, bob) = (find("stays").unwrap(), name("bob"));
         let set_bob = |texts: &[&str]| {
             let rows = texts.iter().map(|text| (bob.clone(), row(text, 9000).1)).collect();
-            users.replace(Some(&bob), (vec![(bob.clone(), Vec::new())], rows), now);
+            users.replace(Some(&HashSet::from([bob.clone()])), (vec![(bob.clone(), Vec::new())], rows), now);
         };
         set_bob(&["new"]);
         let of_bob = find("new").unwrap();
@@ -308,6 +343,10 @@ mod tests {
         set_bob(&["stays"]);
         assert!(has_ended(&of_bob) && find("new").is_none());
         assert!(has_ended(&of_alice) && find("stays").unwrap().user.name == bob, "it has another owner now");
+
+        let of_bob = find("stays").unwrap();
+        users.replace(Some(&HashSet::new()), (Vec::new(), Vec::new()), later(9000));
+        assert!(has_ended(&of_bob) && users.is_empty(), "it expires although its user is not reloaded");
 
         users.replace(None, (Vec::new(), vec![row("stays", 9000)]), now);
         assert!(users.is_empty());

@@ -498,6 +498,29 @@ CREATE TABLE core_cluster_kept_marks (name TEXT PRIMARY KEY, labels, never_votes
 /// [`Level::EXACT_GUARDS`](crate::db::Level::EXACT_GUARDS): the features of 0.3.0.
 const EXACT_GUARDS: &str = "
 -- Members follow the rules of 0.3.0.
+-- The users of the newest 1,000 changes, so that a member reloads only those.
+CREATE TABLE core_cluster_user_changes (number INTEGER PRIMARY KEY, name TEXT NOT NULL);
+CREATE TRIGGER core_cluster_user_changes_trimmed AFTER INSERT ON core_cluster_user_changes BEGIN
+    DELETE FROM core_cluster_user_changes WHERE number <= NEW.number - 1000;
+END;
+CREATE TRIGGER core_cluster_user_inserted AFTER INSERT ON core_cluster_users BEGIN
+    INSERT INTO core_cluster_user_changes (name) VALUES (NEW.name);
+END;
+CREATE TRIGGER core_cluster_user_updated AFTER UPDATE ON core_cluster_users BEGIN
+    INSERT INTO core_cluster_user_changes (name) VALUES (OLD.name), (NEW.name);
+END;
+CREATE TRIGGER core_cluster_user_deleted AFTER DELETE ON core_cluster_users BEGIN
+    INSERT INTO core_cluster_user_changes (name) VALUES (OLD.name);
+END;
+CREATE TRIGGER core_cluster_credential_inserted AFTER INSERT ON core_cluster_credentials BEGIN
+    INSERT INTO core_cluster_user_changes (name) VALUES (NEW.user);
+END;
+CREATE TRIGGER core_cluster_credential_updated AFTER UPDATE ON core_cluster_credentials BEGIN
+    INSERT INTO core_cluster_user_changes (name) VALUES (OLD.user), (NEW.user);
+END;
+CREATE TRIGGER core_cluster_credential_deleted AFTER DELETE ON core_cluster_credentials BEGIN
+    INSERT INTO core_cluster_user_changes (name) VALUES (OLD.user);
+END;
 ALTER TABLE core_cluster_operations ADD COLUMN progress TEXT;
 ALTER TABLE core_cluster_operations ADD COLUMN cancel_requested_at INTEGER;
 ";
