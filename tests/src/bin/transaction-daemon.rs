@@ -1,4 +1,4 @@
-//! `microclusterd` with routes that run the SDK's transactions, for the histories and the write benchmark.
+//! `microclusterd` with routes that run the SDK's transactions, for the histories and the benchmarks.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,7 +8,8 @@ use clap::Parser;
 use cluster_tests::keyed_orders;
 use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
 use microcluster::{
-    Access, Endpoint, Error, Feed, Json, Once, Path, Resources, Response, Result, Server, State, action,
+    Access, Builder, Endpoint, Error, Feed, Hooks, InitConfig, Json, Once, Path, Resources, Response, Result, Server,
+    State, User, action,
 };
 use microcluster_sqlx as sqlx;
 use microclusterd::daemon::Options;
@@ -31,12 +32,15 @@ struct TransactionDaemon {
     /// Serve the application for the tests of the request path
     #[arg(long)]
     orders: bool,
+    /// Serve the application of `tests/large/jobs.py`
+    #[arg(long)]
+    hosts: bool,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let TransactionDaemon { state_dir, feeds, hrana, orders, options } = TransactionDaemon::parse();
+    let TransactionDaemon { state_dir, feeds, hrana, orders, hosts, options } = TransactionDaemon::parse();
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("lists").post(lists))
         .endpoint(Endpoint::new("tasks").post(tasks))
@@ -59,12 +63,46 @@ fn main() -> ExitCode {
             // Stalled clients would delay each stop.
             builder = builder.drain_timeout(Duration::from_millis(500));
         }
+        if hosts {
+            builder = hosts_application(builder);
+        }
         if hrana {
             builder = builder.module(microcluster_hrana::Hrana::new());
         }
         let builder = tables.iter().fold(builder, |builder, table| builder.feed(table, Feed::of([table])));
         builder.server("transactions", Server::core_api().serve_unix().resources(routes))
     })
+}
+
+/// Has a member job, a feed, a hook that writes, and an authenticator that counts the uses of each key.
+fn hosts_application(builder: Builder) -> Builder {
+    let columns = "zone TEXT, load REAL, note TEXT";
+    let schema = format!(
+        "CREATE TABLE hosts (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, {columns});
+         CREATE TABLE watched (id INTEGER PRIMARY KEY, name TEXT, {columns});
+         CREATE TABLE fed (name TEXT PRIMARY KEY, {columns});
+         CREATE TABLE keys (key TEXT PRIMARY KEY, uses INTEGER NOT NULL)"
+    );
+    let read_names = async |state: State| {
+        state.database()?.query_as::<String>(Consistency::Local, "SELECT name FROM watched", ()).await?;
+        Ok(())
+    };
+    let builder = builder.schema([schema]).hooks(FirstKey).feed("fed", ["fed"]);
+    let builder = builder.member_job("names", ["watched"], Duration::from_secs(3600), read_names);
+    builder.grants_built_in_groups().authenticate(|state, _, request| async move {
+        let key = request.headers.get("x-key").and_then(|key| key.to_str().ok()).unwrap_or_default().to_owned();
+        let count = state.database()?.execute("UPDATE keys SET uses = uses + 1 WHERE key = ?1", (key,)).await?;
+        Ok((count == 1).then(|| User::external("client", "admins".parse().ok())))
+    })
+}
+
+struct FirstKey;
+
+impl Hooks for FirstKey {
+    async fn post_bootstrap(&self, state: &State, _: &InitConfig) -> Result<()> {
+        state.database()?.execute("INSERT OR IGNORE INTO keys VALUES ('first', 0)", ()).await?;
+        Ok(())
+    }
 }
 
 /// Adds a record for the request's idempotency key.
