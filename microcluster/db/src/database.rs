@@ -49,7 +49,7 @@ use super::state::{
     Condition, Corruption, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Writer, level,
 };
 use super::timeouts::{Timings, WriteTimeouts};
-use super::write::{AccessCheck, Authorization, Fence, Forwarder, Transactions, WriteContext, client};
+use super::write::{AccessCheck, Authorization, Fence, Forwarder, Requester, Transactions, WriteContext, client};
 use crate::state::disk::condemnation;
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::opaque::Opaque;
@@ -278,7 +278,8 @@ impl Database {
     ) -> Result<T, Error> {
         let Inner { reads, shared, forwarder, .. } = &**self.inner;
         let epoch = forwarder.await_migrations(&self.caller).await?;
-        if let Some(result) = reads.inline(&shared.quotas, |work_unit| read(&shared.readers, work_unit)) {
+        let client = Requester::current_key();
+        if let Some(result) = reads.inline(&shared.quotas, client, |work_unit| read(&shared.readers, work_unit)) {
             forwarder.check_epoch(epoch).await?;
             if let Some(check) = self.check_read() {
                 check.await?;
@@ -338,7 +339,7 @@ impl Database {
             let _entered = span.enter();
             read(&shared.readers, work_unit)
         };
-        let result = reads.blocking(own_tasks, timings.read, start, read).await;
+        let result = reads.blocking(own_tasks, Requester::current_key(), timings.read, start, read).await;
         forwarder.check_epoch(epoch).await?;
         if let Some(check) = self.check_read() {
             check.await?;

@@ -41,10 +41,10 @@ pub use crate::state::{
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::internal_handle::{AsInternal, Internal};
 pub use crate::support::progress;
-pub use crate::support::requester::{Requester, RevocableWrites};
+pub use crate::support::revocable_writes::RevocableWrites;
 pub use crate::timeouts::{Timings, migration_timeouts};
 pub use crate::write::{
-    AccessCheck, Authorization, Denial, Fence, LockMetrics, RepeatedCheck, Requirement, Review, Revocable,
+    AccessCheck, Authorization, Denial, Fence, LockMetrics, RepeatedCheck, Requester, Requirement, Review, Revocable,
     SystemTables, periodic,
 };
 

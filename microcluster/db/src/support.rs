@@ -21,7 +21,7 @@ pub(crate) mod own_tasks;
 pub(crate) mod pace;
 pub(crate) mod precise_timer;
 pub mod progress;
-pub mod requester;
+pub mod revocable_writes;
 pub mod state_files;
 pub mod supervisor;
 pub mod tasks;

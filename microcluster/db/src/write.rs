@@ -10,20 +10,20 @@ mod lock_metrics;
 mod repeated_check;
 mod request_effects;
 mod sequencer;
+mod task_scope;
 mod transaction;
 mod write_context;
 
-pub use authorization::{Authorization, Denial, Requirement, Review, Revocable};
+pub use authorization::{Authorization, Denial, RepeatedCheck, Requirement, Review, Revocable};
 pub use fencing::Fence;
 pub use forwarder::AccessCheck;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
-pub use repeated_check::RepeatedCheck;
-pub(crate) use repeated_check::Repetition;
 pub(crate) use sequencer::Sequencer;
+pub(crate) use task_scope::Repetition;
+pub use task_scope::{Requester, periodic};
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, SystemTables, Transaction,
 };
 pub(crate) use transaction::{Start, Transactions};
-pub use write_context::periodic;
 pub(crate) use write_context::{WriteContext, client};

@@ -95,7 +95,7 @@ impl RequestScope {
     /// Makes the scope's reads and writes confirm this access, in addition to any that they confirm already.
     pub(super) fn authorized_by(mut self, revocation: &Revocation) -> RequestScope {
         let own = Arc::clone(revocation.authorization());
-        let both = match Authorization::of(&self.requester) {
+        let both = match self.requester.authorization.take() {
             Some(outer) if !Arc::ptr_eq(&outer, &own) => Authorization::within(vec![outer, own]),
             _ => own,
         };

@@ -19,6 +19,7 @@ use crate::state::work_unit::{WorkUnit, check_running};
 use crate::state::{BRIEF_READ, Readers, reserve_row};
 use crate::support::internal_handle::Internal;
 use crate::support::tasks::Erased;
+use crate::write::Requester;
 
 /// A query with more rows does not run on the calling thread, because nothing is known about its function.
 const INLINE_ROWS_MAX: usize = 256;
@@ -50,8 +51,8 @@ impl Database {
         let Inner { reads, shared, timings, forwarder, .. } = &**self.inner;
         let epoch = forwarder.await_migrations(&self.caller).await?;
         let probe = |work_unit: &WorkUnit| query.count(&shared.readers, work_unit, INLINE_ROWS_MAX + 1);
-        let inline =
-            reads.inline(&shared.quotas, probe).filter(|rows| !matches!(rows, Ok(rows) if *rows > INLINE_ROWS_MAX));
+        let inline = reads.inline(&shared.quotas, Requester::current_key(), probe);
+        let inline = inline.filter(|rows| !matches!(rows, Ok(rows) if *rows > INLINE_ROWS_MAX));
         if let Some(counted) = inline {
             let rows = counted.and_then(|_| {
                 let work_unit = WorkUnit::new(timings.read).charged_to(&shared.quotas, self.caller.account());

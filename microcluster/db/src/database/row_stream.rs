@@ -112,7 +112,7 @@ mod tests {
     use crate::harness::Cluster;
     use crate::support::client_key::ClientKey;
     use crate::support::internal_handle::AsInternal;
-    use crate::support::requester::Requester;
+    use crate::write::Requester;
 
     const NUMBERS: &str = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n)";
 

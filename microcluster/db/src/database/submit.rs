@@ -12,7 +12,7 @@ use super::scripts::{parts, without_end};
 use crate::entry::{Body, Error, IdempotencyKey, QueryResult, Statement, Write};
 use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
 use crate::state::WriteTarget;
-use crate::support::internal_handle::{AsInternal, Internal};
+use crate::support::internal_handle::Internal;
 use crate::write::Repetition;
 
 /// What the texts of a write may contain.

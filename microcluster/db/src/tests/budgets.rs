@@ -6,7 +6,7 @@ use crate::harness::{Cluster, DEADLINE, number, script, until};
 use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::AsInternal;
 use crate::support::memory_budget::MemoryBudget;
-use crate::support::requester::Requester;
+use crate::write::Requester;
 use crate::{Budgets, Consistency, Database, Error, SentKey, Statement, WriteForm, WriteOptions};
 
 const MIB: usize = 1 << 20;

@@ -11,8 +11,8 @@ use super::virtual_time::{self, WRITER};
 use crate::harness::{Cluster, number, script};
 use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::AsInternal;
-use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
+use crate::write::Requester;
 use crate::{Database, Error, WriteTimeouts, periodic};
 
 const SCHEMA: &str = "CREATE TABLE t(a)";

@@ -15,8 +15,8 @@ use super::virtual_time;
 use crate::harness::{Cluster, DEADLINE, number};
 use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::{AsInternal, Internal};
-use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
+use crate::write::Requester;
 use crate::{Consistency, Database, Error, WriteTimeouts};
 
 const SCHEMA: &str = "CREATE TABLE t(a); CREATE TABLE pair(a)";

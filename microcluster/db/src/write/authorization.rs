@@ -18,9 +18,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::repeated_check::{HeldLock, RepeatedCheck};
 use crate::entry::{Error, Premise, Scope};
-use crate::support::requester::Requester;
+use crate::state::TablesRead;
+use crate::state::work_unit::WorkUnit;
 
 /// The requirements of one request.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub struct Authorization {
     pub(super) requirements: Mutex<Vec<Requirement>>,
     pub(super) checks: Mutex<Vec<Arc<RepeatedCheck>>>,
     /// The request's latest interactive transaction.
-    pub(super) lock: Mutex<Weak<HeldLock>>,
+    lock: Mutex<Weak<HeldLock>>,
     /// A log index that covers the request's last write.
     pub(super) written_at: AtomicU64,
     /// The serial number of the database in which the premises were evaluated; 0 until one is used.
@@ -64,6 +64,19 @@ pub struct Requirement {
     pub is_initial: bool,
 }
 
+/// An application's own check that has admitted a request. `repeated_check` runs it again.
+pub struct RepeatedCheck {
+    pub(super) run: Box<CheckRun>,
+    pub(super) tables: Arc<TablesRead>,
+    /// The check has passed on a state with at least this log index. 0 if that was in another database.
+    pub(super) passed_at: AtomicU64,
+}
+
+type CheckRun = dyn Fn() -> BoxFuture<'static, Result<bool, Error>> + Send + Sync;
+
+/// Lives as long as an interactive transaction.
+pub(super) struct HeldLock(Arc<WorkUnit>);
+
 /// Authorizes a request again.
 pub trait Review: Send + Sync {
     /// Returns a new premise, or `None` if the request has lost its access. Runs outside of the request's scope.
@@ -92,6 +105,18 @@ pub enum Denial {
     Unconfirmed,
 }
 
+impl RepeatedCheck {
+    /// `run` returns whether the caller still has access. Its first run has used `tables`, and started when the replica
+    /// had applied `passed_at`.
+    pub fn new(
+        tables: Arc<TablesRead>,
+        passed_at: u64,
+        run: impl Fn() -> BoxFuture<'static, Result<bool, Error>> + Send + Sync + 'static,
+    ) -> Arc<RepeatedCheck> {
+        Arc::new(RepeatedCheck { run: Box::new(run), tables, passed_at: AtomicU64::new(passed_at) })
+    }
+}
+
 impl Authorization {
     /// For a request that a listener has received. If it is a cluster procedure, such as a removal, its access is not
     /// checked again after its first write. `database` is the serial number of the one that has admitted it, or 0.
@@ -115,22 +140,6 @@ impl Authorization {
         Arc::new(Authorization { enclosing, ..Authorization::default() })
     }
 
-    /// The authorization of the current task's request.
-    pub fn current() -> Option<Arc<Authorization>> {
-        Requester::current(Authorization::of)
-    }
-
-    /// The authorization that a requester carries.
-    pub fn of(requester: &Requester) -> Option<Arc<Authorization>> {
-        requester.authorization.clone()?.downcast().ok()
-    }
-
-    /// Runs `work` for the current requester, but with this authorization.
-    pub fn scope<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
-        let requester = Requester::current(|requester| Some(requester.clone())).unwrap_or_default();
-        Requester { authorization: Some(self), ..requester }.scope(work)
-    }
-
     /// Adds a requirement for all later reads and writes.
     pub fn require(&self, requirement: Requirement) {
         if !(requirement.is_initial && self.is_settled()) {
@@ -143,15 +152,22 @@ impl Authorization {
         self.checks.lock().push(check);
     }
 
+    /// Notes that the request's transaction with this work unit has the write lock.
+    pub(super) fn note_lock(&self, work_unit: &Arc<WorkUnit>, scope: Scope) -> Arc<HeldLock> {
+        let lock = Arc::new(HeldLock(Arc::clone(work_unit)));
+        self.for_each(scope, &mut |one| *one.lock.lock() = Arc::downgrade(&lock));
+        lock
+    }
+
     /// Whether a transaction of this request, or of an enclosing one, holds the write lock.
     pub(super) fn holds_lock(&self) -> bool {
         let lock = self.lock.lock().upgrade();
-        lock.is_some_and(|lock| lock.is_held()) || self.enclosing.iter().any(|outer| outer.holds_lock())
+        lock.is_some_and(|lock| lock.0.stopped().is_none()) || self.enclosing.iter().any(|outer| outer.holds_lock())
     }
 
     /// Whether no [`RepeatedCheck`] can be due on a replica that shows the log up to `last_index`.
     pub(super) fn has_current_checks(&self, last_index: u64) -> bool {
-        self.checks.lock().iter().all(|check| check.is_known(last_index))
+        self.checks.lock().iter().all(|check| check.passed_at.load(Ordering::Relaxed) >= last_index)
             && self.enclosing.iter().all(|outer| outer.has_current_checks(last_index))
     }
 
@@ -229,7 +245,7 @@ impl Authorization {
                 return true;
             }
             requirements.iter_mut().for_each(|it| it.premise = it.premise.unevaluated());
-            self.checks.lock().iter().for_each(|check| check.forget());
+            self.checks.lock().iter().for_each(|check| check.passed_at.store(0, Ordering::Relaxed));
         }
         self.database.store(database, Ordering::Release);
         true
@@ -256,8 +272,8 @@ impl Authorization {
         self.enclosing.iter().for_each(|outer| outer.for_each(scope, visit));
     }
 
-    /// Counts a write as submitted, and returns its premises.
-    pub(super) fn begin_write(&self, database: u64, scope: Scope) -> Result<Vec<Arc<Premise>>, Error> {
+    /// Counts a write as submitted, and returns its premises. `None` if the request is denied.
+    pub(super) fn begin_write(&self, database: u64, scope: Scope) -> Option<Vec<Arc<Premise>>> {
         let (mut premises, mut is_denied) = (Vec::new(), false);
         self.for_each(scope, &mut |one| {
             is_denied |= !one.enter(database) || one.denial().is_some();
@@ -265,10 +281,10 @@ impl Authorization {
             premises.extend(requirements.iter().filter(|it| one.applies(it)).map(|it| Arc::clone(&it.premise)));
         });
         if is_denied {
-            return Err(revoked());
+            return None;
         }
         self.for_each(scope, &mut |one| _ = one.submitted.fetch_add(1, Ordering::Relaxed));
-        Ok(premises)
+        Some(premises)
     }
 
     /// Notes the result of the write from [`Authorization::begin_write`].
@@ -288,10 +304,4 @@ impl Authorization {
     fn exempts(&self, scope: Scope) -> bool {
         (self.is_procedure || scope == Scope::Core) && self.is_procedure_started.load(Ordering::Relaxed)
     }
-}
-
-/// The error of a call that is rejected, which the current request also notes.
-pub(super) fn revoked() -> Error {
-    Requester::note_failure();
-    Error::Cancelled { reason: "the client's access was revoked".to_owned() }
 }

@@ -7,10 +7,6 @@ use std::sync::Arc;
 
 use crate::entry::{Body, CLOSED_FENCE, Error, Premise, Statement, Value, Write};
 
-tokio::task_local! {
-    static OF_TASK: Option<Fence>;
-}
-
 /// A condition that has to be true where a write runs.
 #[derive(Clone, Debug)]
 pub struct Fence {
@@ -33,20 +29,6 @@ impl Fence {
     /// A fence that rejects every write with [`Error::Refused`]. Transactions that only read still work.
     pub fn prohibition(rejection: &str) -> Fence {
         Fence { is_prohibition: true, ..Fence::new("0", Vec::new(), rejection) }
-    }
-
-    /// Runs `work`, whose writes to the application's tables have this fence unless their handle has its own.
-    pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        OF_TASK.scope(Some(self), work)
-    }
-
-    /// Runs `work` without the fence of the current task.
-    pub fn exempt<F: Future>(work: F) -> impl Future<Output = F::Output> {
-        OF_TASK.scope(None, work)
-    }
-
-    pub(super) fn of_task() -> Option<Fence> {
-        OF_TASK.try_with(Option::clone).ok().flatten()
     }
 
     pub(super) fn query(&self) -> Arc<Premise> {

@@ -3,8 +3,8 @@
 
 pub(super) use microcluster_client::internal::Effect;
 
+use super::task_scope::Requester;
 use crate::entry::Error;
-use crate::support::requester::Requester;
 
 /// `outcome` is whether the write has committed a change, or its error.
 pub(super) fn settle(effect: Effect, outcome: Result<bool, &Error>) {

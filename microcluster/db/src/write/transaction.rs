@@ -34,11 +34,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::forwarder::{Attempted, Cause, Forwarder};
+use super::task_scope::TaskScope;
 use super::write_context::WriteContext;
 use crate::entry::{Error, Scope, Unmet};
+use crate::state::Replica;
 use crate::state::activity::ActivityKind;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
-use crate::state::{Replica, TablesRead};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{Erased, unerase};
@@ -183,8 +184,10 @@ impl Transactions {
         // The closure runs on other threads, but its log lines and its reads belong to the caller.
         let span = tracing::Span::current();
         let tables = caller.tables_read();
-        let body: Body =
-            Arc::new(move |transaction| span.in_scope(|| TablesRead::sync_scope(&tables, || body(transaction))));
+        let body: Body = Arc::new(move |transaction| {
+            let _entered = span.enter();
+            TaskScope::within_sync(|task| task.tables_read.clone_from(&tables), || body(transaction))
+        });
         Box::pin(async move {
             if start != Start::Locked {
                 self.see_own_writes().await;

@@ -6,18 +6,13 @@ use std::sync::Arc;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::authorization::revoked;
 use super::fencing::Fence;
+use super::task_scope::{Requester, TaskScope, revoked};
 use crate::entry::{Claimant, Error, Permissions, Precondition, Scope, Terms, Write};
 use crate::state::TablesRead;
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
-use crate::support::requester::Requester;
 use crate::timeouts::{UNCONTENDED_MAX, WriteTimeouts};
-
-tokio::task_local! {
-    static PERIODIC: ();
-}
 
 /// What a database handle adds to each of its writes.
 #[derive(Clone)]
@@ -72,7 +67,7 @@ impl WriteContext {
 
     /// The [fence of the current task](Fence::scope), if that applies to this caller.
     pub fn task_fence(&self) -> Option<Fence> {
-        Fence::of_task().filter(|_| self.scope == Scope::User)
+        TaskScope::current(|task| task.fence.clone()).filter(|_| self.scope == Scope::User)
     }
 
     /// Only for 0.2.0: adds a logged fence, and returns whether that adds a result.
@@ -120,7 +115,7 @@ impl WriteContext {
         match self.scope {
             // The leader holds the writes of all other claimants back.
             Scope::User if self.accepts_unmigrated => Claimant::Cluster,
-            _ if PERIODIC.try_with(|()| ()).is_ok() => Claimant::Periodic,
+            _ if TaskScope::current(|task| Some(task.is_periodic)) == Some(true) => Claimant::Periodic,
             Scope::Core => Claimant::Cluster,
             Scope::User => Claimant::Client(Requester::current_key().unwrap_or(ClientKey::APPLICATION)),
         }
@@ -132,11 +127,6 @@ impl WriteContext {
         let queue = if claimant == Claimant::Periodic { queue + UNCONTENDED_MAX } else { queue };
         Terms { client: self.client(), execution, queue, claimant, preconditions }
     }
-}
-
-/// Runs `work`, whose writes are housekeeping: they wait for an open transaction without starting its timeouts.
-pub fn periodic<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    PERIODIC.scope((), work)
 }
 
 /// The description of the current task's requester, or an empty string.

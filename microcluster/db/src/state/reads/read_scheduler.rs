@@ -22,7 +22,6 @@ use crate::state::activity::Listing;
 use crate::state::work_unit::{CancelOnDrop, Quotas, Stopped, WorkUnit};
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
-use crate::support::requester::Requester;
 use crate::support::tasks;
 
 /// How long every read may run on the calling thread.
@@ -79,13 +78,14 @@ impl ReadScheduler {
     pub fn inline<T>(
         &self,
         quotas: &Arc<Quotas>,
+        client: Option<ClientKey>,
         read: impl FnOnce(&WorkUnit) -> Result<T, Error>,
     ) -> Option<Result<T, Error>> {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let now = self.started.elapsed();
         let may_be_long = micros(now) >= self.long_inline_from.load(Ordering::Relaxed);
         let work_unit = WorkUnit::new(if may_be_long { INLINE_MAX } else { INLINE_ALWAYS });
-        let work_unit = work_unit.charged_to(quotas, Requester::current_key());
+        let work_unit = work_unit.charged_to(quotas, client);
         let result = read(&work_unit);
         let took = work_unit.elapsed();
         if may_be_long && took > INLINE_ALWAYS {
@@ -100,6 +100,7 @@ impl ReadScheduler {
     pub async fn blocking<T: Send + 'static>(
         &self,
         own_tasks: &OwnTasks,
+        client: Option<ClientKey>,
         timeout: Duration,
         start: impl FnOnce() -> Listing + Send + 'static,
         read: impl FnOnce(&WorkUnit) -> Result<T, Error> + Send + 'static,
@@ -114,7 +115,7 @@ impl ReadScheduler {
             };
             tasks::caught_on(&runtime, read).await.unwrap_or_else(|panic| resume_unwind(panic))
         };
-        let Some(client) = Requester::current_key() else { return run(None).await };
+        let Some(client) = client else { return run(None).await };
         let queues = [self.queue_of(client), Arc::clone(&self.threads)];
         if let [Ok(of_client), Ok(of_all)] = queues.clone().map(Semaphore::try_acquire_owned) {
             return run(Some([of_client, of_all])).await;
@@ -128,7 +129,7 @@ impl ReadScheduler {
 
     /// Waits for the turn of the current client, for a read that starts its own thread.
     pub async fn permits(&self, timeout: Duration) -> Result<Option<ReadPermits>, Error> {
-        let Some(client) = Requester::current_key() else { return Ok(None) };
+        let Some(client) = client else { return Ok(None) };
         let queues = [self.queue_of(client), Arc::clone(&self.threads)];
         tokio::time::timeout(timeout, acquire_permits(queues)).await.map_err(|_| BUSY)
     }
@@ -164,8 +165,7 @@ mod tests {
         let running = scheduler.queue_of(busy).try_acquire_many_owned(2).unwrap();
         let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current(), Default::default());
         let start = || Listing::hidden(WorkUnit::unlimited());
-        let read =
-            |client, timeout| Requester::with_key(client).scope(scheduler.blocking(&tasks, timeout, start, |_| Ok(7)));
+        let read = |client, timeout| scheduler.blocking(&tasks, client, timeout, start, |_| Ok(7));
         assert!(matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. })));
         let mut parked = [(); 3].map(|()| Box::pin(read(Some(busy), Duration::from_secs(60))));
         assert!(parked.iter_mut().all(|read| read.now_or_never().is_none()));
@@ -192,13 +192,16 @@ mod tests {
     fn a_long_inline_read_shortens_the_next_ones() {
         let scheduler = ReadScheduler::new(2);
         let quotas = Arc::new(Quotas::new(&Default::default(), "".as_ref()));
-        let slow = scheduler.inline(&quotas, |work_unit| {
+        let slow = scheduler.inline(&quotas, None, |work_unit| {
             while work_unit.check().is_none() {}
             Ok(())
         });
         assert!(slow.is_none());
         assert!(scheduler.long_inline_from.load(Ordering::Relaxed) >= 8_000);
         scheduler.long_inline_from.store(u64::MAX, Ordering::Relaxed);
-        assert_eq!(scheduler.inline(&quotas, |work_unit| Ok(work_unit.timeout())).unwrap().unwrap(), INLINE_ALWAYS);
+        assert_eq!(
+            scheduler.inline(&quotas, None, |work_unit| Ok(work_unit.timeout())).unwrap().unwrap(),
+            INLINE_ALWAYS
+        );
     }
 }

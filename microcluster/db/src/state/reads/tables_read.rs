@@ -1,7 +1,6 @@
 //! Records which tables a piece of application code reads, so that its result can be renewed when they change.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use microcluster_client::sql::statements;
 use parking_lot::Mutex;
@@ -11,10 +10,6 @@ use crate::state::execution::authorizer::SEQUENCES;
 
 /// Bounds the memory for an application that generates its names.
 const NAMES_MAX: usize = 4096;
-
-tokio::task_local! {
-    static CURRENT: Option<Arc<TablesRead>>;
-}
 
 /// The names that some code has read from, in lower case. They include views and common table expressions, which
 /// watches resolve or ignore.
@@ -28,21 +23,6 @@ struct Names {
 }
 
 impl TablesRead {
-    /// Runs `work`, and records its reads in `tables`.
-    pub fn scope<F: Future>(tables: Option<Arc<TablesRead>>, work: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(tables, work)
-    }
-
-    /// The same for work on another thread.
-    pub(crate) fn sync_scope<T>(tables: &Option<Arc<TablesRead>>, work: impl FnOnce() -> T) -> T {
-        if tables.is_some() { CURRENT.sync_scope(tables.clone(), work) } else { work() }
-    }
-
-    /// The record of the current task.
-    pub(crate) fn current() -> Option<Arc<TablesRead>> {
-        CURRENT.try_with(Clone::clone).ok().flatten()
-    }
-
     /// All names so far.
     pub fn names(&self) -> Vec<String> {
         self.0.lock().read.iter().cloned().collect()

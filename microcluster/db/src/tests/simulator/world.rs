@@ -17,9 +17,9 @@ use crate::harness::{Cluster, peer, script};
 use crate::state::disk::condemnation::LOG_DIVERGENCE_NOTE;
 use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::AsInternal;
-use crate::support::requester::Requester;
 use crate::tests::power_loss::Machine;
 use crate::tests::virtual_time::{self, LOG, WRITER};
+use crate::write::Requester;
 use crate::{NodeId, WriteTimeouts};
 
 const CLIENTS_PER_MEMBER: usize = 2;

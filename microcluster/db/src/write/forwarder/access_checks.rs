@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout};
 
 use super::Forwarder;
 use crate::entry::{Error, Failure, Premise, Scope};
-use crate::support::requester::Requester;
 use crate::support::tasks;
 use crate::write::WriteContext;
-use crate::write::authorization::{Authorization, Denial, Requirement, revoked};
+use crate::write::authorization::{Authorization, Denial, Requirement};
 use crate::write::durations::RETRY_DELAY;
+use crate::write::task_scope::{Requester, revoked};
 
 /// A premise that takes longer is evaluated on a blocking thread.
 pub(super) const INLINE_MAX: Duration = Duration::from_millis(1);

@@ -7,6 +7,7 @@ use crate::state::Level;
 use crate::write::WriteContext;
 use crate::write::authorization::Authorization;
 use crate::write::durations::RETRY_DELAY;
+use crate::write::task_scope::revoked;
 
 /// What has become of one attempt. After an error, there is no further one.
 pub(in crate::write) enum Attempted<W, T> {
@@ -48,8 +49,9 @@ impl Forwarder {
             self.await_migrations(caller).await?;
             self.check_write(authorization.as_deref(), caller.scope).await?;
             caller.check_access()?;
-            let premises = authorization.as_ref().map(|it| it.begin_write(self.serial(), caller.scope)).transpose()?;
-            let premises = premises.unwrap_or_default();
+            let premises =
+                authorization.as_ref().map(|it| it.begin_write(self.serial(), caller.scope).ok_or_else(revoked));
+            let premises = premises.transpose()?.unwrap_or_default();
             self.learn(&premises);
             let queries = premises.into_iter().chain(fence.map(|fence| fence.query()));
             let preconditions = Precondition::list(caller.needs_migrations(), queries);

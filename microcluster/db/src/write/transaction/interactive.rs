@@ -26,8 +26,8 @@ use crate::entry::{Error, Parameters, Precondition, Scope, Statement, from_row, 
 use crate::sql::Verb;
 use crate::state::TablesRead;
 use crate::state::work_unit::{CancelOnDrop, Stopped, WorkUnit};
-use crate::support::requester::Requester;
-use crate::write::repeated_check::HeldLock;
+use crate::write::Requester;
+use crate::write::authorization::{Authorization, HeldLock};
 use crate::write::{Forwarder, WriteContext};
 
 use commands::CommandSender;
@@ -125,7 +125,7 @@ impl AsyncTransaction {
             Ok(work_unit) = has_started => {
                 let (last_insert_rowid, unfinished, open_writes) = Default::default();
                 let (tables, committer) = (caller.tables_read(), (Arc::downgrade(&transactions.forwarder), caller.scope));
-                let _lock = HeldLock::note(&work_unit, caller.scope);
+                let _lock = Authorization::current().map(|request| request.note_lock(&work_unit, caller.scope));
                 Ok(AsyncTransaction {
                     commands, work_unit, queued, last_insert_rowid, unfinished, open_writes, tables, committer, _lock
                 })

@@ -16,14 +16,13 @@ use crate::entry::{Claimant, Error, Precondition, Scope};
 use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
-use crate::support::requester::Requester;
 use crate::write::WriteContext;
 use crate::write::durations::LONG_TURN;
 use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
 use crate::write::lock_metrics::{LockMetrics, Rollback};
-use crate::write::repeated_check::Repetition;
 use crate::write::request_effects::{Effect, settle};
+use crate::write::task_scope::{Repetition, Requester};
 use crate::write::write_context::{Unsettled, WriteOrder};
 
 /// How many transactions may wait.

@@ -19,6 +19,6 @@ fn slow_reads_have_four_slots_per_core_and_a_client_gets_a_quarter() {
 #[test]
 fn a_read_needs_no_slot_for_two_milliseconds() {
     let quotas = Arc::new(Quotas::new(&Default::default(), "".as_ref()));
-    let limit = ReadScheduler::default().inline(&quotas, |work_unit| Ok(work_unit.timeout()));
+    let limit = ReadScheduler::default().inline(&quotas, None, |work_unit| Ok(work_unit.timeout()));
     assert_eq!(limit.unwrap().unwrap(), Duration::from_millis(2));
 }
