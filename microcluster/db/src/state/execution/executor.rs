@@ -1,15 +1,14 @@
 //! Executes requests on a write connection. Separates deterministic outcomes, which are the same on every member, from
 //! local failures.
+//!
+//! The [`Executor`] does what decides the result of a request, by the [`Rules`] of its log entry. The checks that only
+//! a first run makes are in `hazards`, and those of a transaction in [`TransactionExecutor`].
 
 mod additions;
-mod applier_names;
 mod autoincrement;
-mod brief;
 mod cascades;
-mod closure;
-mod effects;
+mod counters;
 mod error_classification;
-mod footprint;
 mod foreign_keys;
 mod hazards;
 mod mistakes;
@@ -20,6 +19,7 @@ mod reserved_names;
 mod rows;
 mod statements;
 pub(crate) mod time_zones;
+mod transaction;
 mod virtual_tables;
 pub(crate) mod vocabulary_keys;
 
@@ -32,9 +32,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{CachedStatement, Connection, OpenFlags};
 
 use super::authorizer::{Guard, Mode};
-use super::determinism::{
-    self, Environment, Hazard, MissingDeclarations, ReadNames, UnlistedUse, clock, with_clock_in_checks,
-};
+use super::determinism::{self, Environment, clock, with_clock_in_checks};
 use super::replay::Rules;
 use super::replay::step_limits::StepCounter;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
@@ -43,16 +41,15 @@ use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, R
 use crate::state::journal_mode::set_journal_mode;
 use crate::state::work_unit;
 use error_classification::Stop;
-use hazards::Rowids;
+use hazards::{FirstRunChecks, Rowids};
 use request_state::RequestState;
 
 pub(crate) use cascades::rebuild_marker;
-pub(crate) use closure::{Analysis, ConnectionState, RESET, RESET_TABLE};
-pub(crate) use effects::Effects;
+pub(crate) use counters::{ConnectionState, RESET, RESET_TABLE};
 pub(crate) use error_classification::cut;
-pub(crate) use footprint::{Footprint, KnownTables};
 pub(crate) use reserved_names::{APPLICATION_MARKERS, rejected_key};
 pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
+pub(crate) use transaction::{Analysis, Effects, Footprint, KnownTables, TransactionExecutor};
 
 /// A failure of this machine, which leaves a request without an outcome.
 pub(crate) type MachineError = rusqlite::Error;
@@ -69,17 +66,7 @@ pub(crate) struct Executor {
     permissions: RefCell<Option<Arc<Permissions>>>,
     accepts_mistakes: bool,
     rowids: Arc<Rowids>,
-    /// The worst hazard since [`Executor::take_hazard`].
-    hazard: RefCell<Option<Hazard>>,
-    unlisted: UnlistedUse,
-    /// Only a connection for transactions has them.
-    read_names: Option<ReadNames>,
-    has_removed_names: Cell<bool>,
-    missing: RefCell<MissingDeclarations>,
-    /// The access index for which `missing` is valid.
-    missing_read_at: Cell<Option<u64>>,
-    /// A compiled statement, perhaps one that a full-text table has cached, uses something that writes may not.
-    has_unsafe_statements: Cell<bool>,
+    first_run: FirstRunChecks,
     /// The part of the schema with reserved names; `None` if it must be read again.
     reserved: RefCell<Option<String>>,
     /// Whether the schema had [`vocabulary_keys`] before the running write; `None` if it must be read again.
@@ -95,10 +82,6 @@ pub(crate) struct Executor {
     /// A statement has changed the schema since [`Executor::take_schema_changed`].
     schema_changed: Cell<bool>,
     notes: WriteNotes,
-    /// The results of `last_insert_rowid()` and `changes()` for the next statement of a closure.
-    seen: Cell<Option<ConnectionState>>,
-    effects: Cell<Effects>,
-    written_rows: Cell<Option<Vec<i64>>>,
     /// `last_insert_rowid()` after each statement of the last request, unless it was a script.
     rowids_after: RefCell<Vec<i64>>,
 }
@@ -106,12 +89,7 @@ pub(crate) struct Executor {
 impl Executor {
     /// Opens the file, creating it if it is absent.
     pub fn open(path: &Path) -> rusqlite::Result<Executor> {
-        Executor::open_with(path, |_| Ok(None))
-    }
-
-    /// As [`Executor::open`], for transactions. Their queries may use the application's functions for reads.
-    pub fn open_for_transactions(path: &Path) -> rusqlite::Result<Executor> {
-        Executor::open_with(path, ReadNames::install)
+        Executor::open_with(path, |_| Ok(())).map(|(executor, ())| executor)
     }
 
     /// Sets whether a deletion writes zeros over the pages that it frees. Without that, it clears only the pages that
@@ -121,15 +99,13 @@ impl Executor {
         self.as_engine(|connection| connection.execute_batch(sql))
     }
 
-    fn open_with(
-        path: &Path,
-        install: fn(&Connection) -> rusqlite::Result<Option<ReadNames>>,
-    ) -> rusqlite::Result<Executor> {
+    /// Also returns the result of `install`, which may add functions before the connection is restricted.
+    fn open_with<T>(path: &Path, install: fn(&Connection) -> rusqlite::Result<T>) -> rusqlite::Result<(Executor, T)> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = clock::open(path, flags)?;
         determinism::install_declared(&connection)?;
-        let read_names = install(&connection)?;
-        let unlisted = UnlistedUse::new(&connection)?;
+        let installed = install(&connection)?;
+        let first_run = FirstRunChecks::new(&connection)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         // With WAL and synchronous=NORMAL, a power loss may undo the newest transactions, but only as a whole. The log
         // replays them.
@@ -163,13 +139,7 @@ impl Executor {
             permissions: RefCell::default(),
             accepts_mistakes: false,
             rowids,
-            hazard: RefCell::default(),
-            unlisted,
-            read_names,
-            has_removed_names: Cell::new(false),
-            missing: RefCell::default(),
-            missing_read_at: Cell::default(),
-            has_unsafe_statements: Cell::new(false),
+            first_run,
             reserved: RefCell::default(),
             has_vocabulary_keys: Cell::default(),
             rules: Cell::new(Rules::WorkLimits),
@@ -179,13 +149,10 @@ impl Executor {
             nonce,
             schema_changed: Cell::new(false),
             notes: WriteNotes::default(),
-            seen: Cell::default(),
-            effects: Cell::default(),
-            written_rows: Cell::default(),
             rowids_after: RefCell::default(),
         };
         executor.install_rules(Rules::WorkLimits)?;
-        Ok(executor)
+        Ok((executor, installed))
     }
 
     /// The connection for the database's own statements, which the authorizer does not restrict.
@@ -259,8 +226,7 @@ impl Executor {
     /// a newly opened connection can have these rules.
     pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
         // Callers set the rules after each change of the schema.
-        self.unlisted.forget_schema();
-        self.forget_dependents();
+        self.first_run.forget_schema();
         self.has_vocabulary_keys.set(None);
         if self.rules.get() < Rules::WorkLimits && rules >= Rules::WorkLimits {
             return Ok(false);
@@ -420,7 +386,6 @@ impl Executor {
     /// Makes this connection read the schema and the planner's statistics again. SQLite then no longer knows that an
     /// open transaction has changed the schema, so this must be repeated after each rollback of such a change.
     pub fn forget_schema(&self) -> rusqlite::Result<()> {
-        self.forget_dependents();
         self.engine().execute_batch("PRAGMA writable_schema = RESET")
     }
 

@@ -11,7 +11,7 @@ use super::overlap::Changes;
 use crate::entry::{Error, Permissions, RandomKey, Scope, Seed};
 use crate::sql::Verb;
 use crate::state::work_unit::{WorkUnit, attempt, explain};
-use crate::state::{Analysis, DeferredKeys, Executor, KnownTables, Replica, Rules, read_applied_index};
+use crate::state::{Analysis, DeferredKeys, KnownTables, Replica, Rules, TransactionExecutor, read_applied_index};
 use crate::support::tasks;
 
 /// How many idle connections are kept.
@@ -35,7 +35,7 @@ pub(super) struct Connections {
 pub(super) struct ConnectionSlot(pub Mutex<Option<Connection>>);
 
 pub(super) struct Connection {
-    pub executor: Executor,
+    pub executor: TransactionExecutor,
     path: PathBuf,
     /// The scope that the analyses are valid for.
     scope: Scope,
@@ -110,8 +110,7 @@ impl Connections {
             return Ok(connection);
         }
         drop(idle);
-        let executor = Executor::open_for_transactions(path)?;
-        executor.limit_steps(false);
+        let executor = TransactionExecutor::open(path)?;
         let (path, (analyses, schema, tables, changes, is_spent, has_definitions)) =
             (path.to_owned(), Default::default());
         Ok(Connection {
@@ -150,8 +149,7 @@ impl Connection {
             engine.flush_prepared_statement_cache();
         }
         if self.schema.replace(schema) != Some(schema) || had_definitions {
-            // The rules change only with the schema.
-            self.executor.set_rules(Rules::of(engine)?)?;
+            self.executor.follow_schema()?;
             self.analyses.clear();
             self.tables = KnownTables::default();
             self.deferred_keys = None;
@@ -208,7 +206,11 @@ impl Connection {
 
     /// Runs a statement that may change the schema. If it does, the connection may later plan with statistics that were
     /// rolled back.
-    pub fn define<T>(&mut self, sql: &str, run: impl FnOnce(&Executor) -> Result<T, Error>) -> Result<T, Error> {
+    pub fn define<T>(
+        &mut self,
+        sql: &str,
+        run: impl FnOnce(&TransactionExecutor) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let was_spent = std::mem::replace(&mut self.is_spent, true);
         let result = run(&self.executor)?;
         let version = self.executor.engine_query_row("PRAGMA main.schema_version", (), |row| row.get(0));

@@ -18,7 +18,7 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
 use crate::state::reads::local_queries::Limits;
 use crate::state::work_unit::{Stopped, WorkUnit, allocated_bytes};
-use crate::state::{Analysis, Effects, Executor, Queried, Replica, TablesRead, run_query};
+use crate::state::{Analysis, Effects, Queried, Replica, TablesRead, TransactionExecutor, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -241,7 +241,7 @@ impl Run {
             Seed::Secret(_) => self.attempts.replace(self.attempts.get() + 1),
         };
         let result = self.with(|connection| {
-            let run = |executor: &Executor| {
+            let run = |executor: &TransactionExecutor| {
                 executor.run_in_closure((index, stream), self.results_bytes.get(), &statement, analysis, |hazard| {
                     match hazard {
                         Hazard::ConnectionState => {

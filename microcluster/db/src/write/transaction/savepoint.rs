@@ -141,7 +141,7 @@ impl Run {
                 // The final rollback then no longer removes the transaction's definitions from memory.
                 connection.is_spent = true;
                 self.brief.borrow_mut().clear();
-                connection.executor.forget_schema()?;
+                connection.executor.reload_schema()?;
             }
             Ok(())
         })?;

@@ -1,18 +1,34 @@
 //! Collects the [`Hazard`]s of executed statements, for the member that runs a write before it is logged.
 
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use rusqlite::Connection;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::Action;
 
 use super::Executor;
 use crate::entry::Failure;
 use crate::state::execution::authorizer::BOOKKEEPING_PREFIX;
-use crate::state::execution::determinism::{Hazard, LARGE_ROWID, MissingDeclarations, check_rowids, unknown_name};
+use crate::state::execution::determinism::{
+    Hazard, LARGE_ROWID, MissingDeclarations, UnlistedUse, check_rowids, unknown_name,
+};
 
 /// How many written rows of one statement are listed.
 const LISTED_MAX: usize = 256;
+
+/// What decides whether SQL may be logged. No result of an applied entry depends on it.
+pub(super) struct FirstRunChecks {
+    /// The worst hazard since [`Executor::take_hazard`].
+    hazard: RefCell<Option<Hazard>>,
+    unlisted: UnlistedUse,
+    missing: RefCell<MissingDeclarations>,
+    /// The access index for which `missing` is valid.
+    missing_read_at: Cell<Option<u64>>,
+    /// A compiled statement, perhaps one that a full-text table has cached, uses something that writes may not.
+    has_unsafe_statements: Cell<bool>,
+}
 
 /// What SQLite's update hook has reported about rowids.
 #[derive(Default)]
@@ -25,6 +41,27 @@ pub(super) struct Rowids {
     tables_with_large: Mutex<Vec<String>>,
     /// The rows that the current statement wrote. `None` outside a closure, or if there are too many.
     pub listed: Mutex<Option<Vec<i64>>>,
+}
+
+impl FirstRunChecks {
+    pub fn new(connection: &Connection) -> rusqlite::Result<FirstRunChecks> {
+        Ok(FirstRunChecks {
+            hazard: RefCell::default(),
+            unlisted: UnlistedUse::new(connection)?,
+            missing: RefCell::default(),
+            missing_read_at: Cell::default(),
+            has_unsafe_statements: Cell::default(),
+        })
+    }
+
+    pub fn forget_schema(&self) {
+        self.unlisted.forget_schema();
+    }
+
+    /// Has SQLite compile all statements again before the next first run.
+    pub fn distrust_cache(&self) {
+        self.has_unsafe_statements.set(true);
+    }
 }
 
 impl Rowids {
@@ -49,27 +86,27 @@ impl Executor {
     /// Reads the members' declarations from the state at the log index `applied`, unless the cluster's own tables have
     /// not changed since the last call.
     pub fn load_declarations(&self, access_index: u64, applied: u64) -> rusqlite::Result<()> {
-        if self.missing_read_at.get() != Some(access_index) {
+        if self.first_run.missing_read_at.get() != Some(access_index) {
             let missing = self.as_engine(MissingDeclarations::read)?;
-            if *self.missing.borrow() != missing {
-                self.missing.replace(missing);
-                self.has_unsafe_statements.set(true);
+            if *self.first_run.missing.borrow() != missing {
+                self.first_run.missing.replace(missing);
+                self.first_run.distrust_cache();
             }
             // A later entry is not complete yet.
-            self.missing_read_at.set((access_index <= applied).then_some(access_index));
+            self.first_run.missing_read_at.set((access_index <= applied).then_some(access_index));
         }
         Ok(())
     }
 
     /// Begins the first run of a write: forgets the hazards of earlier statements.
     pub fn clear_hazard(&self) {
-        self.hazard.take();
+        self.first_run.hazard.take();
         self.environment.take_misread_length();
-        if self.has_unsafe_statements.get() {
+        if self.first_run.has_unsafe_statements.get() {
             // A changed setting makes SQLite compile each statement again, so that the authorizer sees it.
             let set = |is_on| self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRIGGER_EQP, is_on);
             match set(true).and_then(|_| set(false)) {
-                Ok(_) => self.has_unsafe_statements.set(false),
+                Ok(_) => self.first_run.has_unsafe_statements.set(false),
                 Err(error) => self.keep_hazard(unchecked(&error)),
             }
         }
@@ -80,7 +117,7 @@ impl Executor {
     pub fn take_hazard(&self) -> Option<Hazard> {
         let tables = std::mem::take(&mut *self.rowids.tables_with_large.lock());
         let check = |table: &String| self.as_engine(|connection| Ok(check_rowids(connection, table))).ok()?;
-        tables.iter().find_map(check).or(self.hazard.take())
+        tables.iter().find_map(check).or(self.first_run.hazard.take())
     }
 
     /// Looks for a hazard in the statement that has just run. Returns whether there is one: the statement must then not
@@ -91,7 +128,7 @@ impl Executor {
         }
         let Some(hazard) = self.find_hazard(sql) else { return false };
         if matches!(hazard, Hazard::Random(_)) {
-            self.has_unsafe_statements.set(true);
+            self.first_run.distrust_cache();
         }
         self.keep_hazard(hazard);
         true
@@ -111,8 +148,8 @@ impl Executor {
         let suspects = self.guard.take_suspects()?;
         let tables = self.guard.touched();
         let found = self.as_engine(|connection| {
-            let rejection = match self.unlisted.rejection(connection, sql, &suspects, &tables)? {
-                None => self.missing.borrow().rejection(connection, sql, &suspects, &tables)?,
+            let rejection = match self.first_run.unlisted.rejection(connection, sql, &suspects, &tables)? {
+                None => self.first_run.missing.borrow().rejection(connection, sql, &suspects, &tables)?,
                 rejection => rejection,
             };
             Ok(rejection.map(Hazard::Random).or_else(|| suspects.hazard(connection, sql)))
@@ -122,7 +159,7 @@ impl Executor {
 
     /// The first rejection is the worst hazard.
     pub(super) fn keep_hazard(&self, hazard: Hazard) {
-        let mut worst = self.hazard.borrow_mut();
+        let mut worst = self.first_run.hazard.borrow_mut();
         if matches!(*worst, None | Some(Hazard::ConnectionState)) {
             *worst = Some(hazard);
         }

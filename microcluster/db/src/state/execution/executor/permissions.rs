@@ -63,14 +63,4 @@ impl Executor {
         self.end_request()?;
         Ok(self.guard.check_schema_changes(&self.connection)?)
     }
-
-    /// Checks the writes of a closure as a whole, before they are committed.
-    pub fn finish_closure(&self) -> Result<(), Error> {
-        self.check_growth()?;
-        let mut checked = self.check_cascades();
-        if self.is_restricted() {
-            checked = checked.and_then(|()| self.check_schema_changes()).and_then(|()| self.check_disabled_keys());
-        }
-        checked.map_err(|stop| self.error_of(stop))
-    }
 }

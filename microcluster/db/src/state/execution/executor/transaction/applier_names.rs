@@ -1,10 +1,11 @@
 //! Runs the writes of a transaction with the names that the applier has, and no others.
 
-use super::{Executor, Stop};
+use super::TransactionExecutor;
 use crate::entry::Failure;
 use crate::state::execution::determinism::{Reach, unknown_name};
+use crate::state::execution::executor::Stop;
 
-impl Executor {
+impl TransactionExecutor {
     /// Runs the write `sql` without the names for reads. The caller has opened the write's savepoint, so full-text
     /// tables have no pending changes.
     pub(super) fn as_applier(&self, sql: &str, run: impl FnOnce() -> Result<(), Stop>) -> Result<(), Stop> {
@@ -15,7 +16,7 @@ impl Executor {
             Reach::Permanent(message) => return Err(Stop::sql(format!("{message}: it is registered only for reads"))),
             Reach::Removable => self.has_removed_names.set(true),
         }
-        let removed = self.as_engine(|connection| names.remove(connection)).and_then(|()| self.forget_schema());
+        let removed = self.as_engine(|connection| names.remove(connection)).and_then(|()| self.reload_schema());
         let ran = match removed.map_err(Stop::from).and_then(|()| run()) {
             Err(Stop::Sqlite(error)) => Err(self.sort(error).map_or_else(Stop::Sqlite, with_remedy)),
             ran => ran,
@@ -28,10 +29,6 @@ impl Executor {
     /// avoids the indexes that need those names, and no longer knows whether the transaction has changed the schema.
     pub fn has_removed_names(&self) -> bool {
         self.has_removed_names.get()
-    }
-
-    pub(super) fn forget_dependents(&self) {
-        self.read_names.iter().for_each(|names| names.forget_schema());
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rusqlite::{Connection, OptionalExtension, params_from_iter};
 
-use super::{Analysis, Executor};
+use super::{Analysis, TransactionExecutor};
 use crate::entry::Value;
 use crate::sql::{Shape, Verb, identifier, listed_rows, listed_tables, words};
 use crate::state::execution::authorizer::BOOKKEEPING_PREFIX;
@@ -60,7 +60,7 @@ impl Footprint {
     pub const SEARCHED_ROWS_MAX: usize = 64;
 }
 
-impl Executor {
+impl TransactionExecutor {
     /// The footprint of an [ordinary](Analysis::is_ordinary) statement.
     pub fn footprint(&self, sql: &str, analysis: &Analysis, known: &mut KnownTables) -> rusqlite::Result<Footprint> {
         let success_count = match Verb::of(sql) {

@@ -3,7 +3,7 @@
 //! The tests notice if a new version of SQLite changes the opcodes. No result depends on them, only the choice of a
 //! thread.
 
-use super::Executor;
+use super::TransactionExecutor;
 
 /// These opcodes start or continue a loop, run a trigger, visit a whole table, or call a virtual table or an aggregate.
 const UNBOUNDED: [&str; 12] = [
@@ -24,7 +24,7 @@ const UNBOUNDED: [&str; 12] = [
 const QUICK_FUNCTIONS: [&str; 7] =
     ["current_date", "current_time", "current_timestamp", "datetime", "length", "strftime", "unixepoch"];
 
-impl Executor {
+impl TransactionExecutor {
     /// Whether an [ordinary](super::Analysis::is_ordinary) statement is brief with any parameters.
     pub fn is_brief(&self, sql: &str) -> rusqlite::Result<bool> {
         self.as_engine(|connection| is_brief(connection, sql))

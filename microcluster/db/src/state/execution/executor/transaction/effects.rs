@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use rusqlite::ffi;
 
-use super::{Analysis, Executor, Stop};
+use super::{Analysis, TransactionExecutor};
+use crate::state::execution::executor::Stop;
 
 /// No write may insert this rowid.
 const NO_ROWID: i64 = i64::MAX;
@@ -25,7 +26,7 @@ pub(crate) struct Effects {
     pub has_written: bool,
 }
 
-impl Executor {
+impl TransactionExecutor {
     /// The effects of the last write of a closure.
     pub fn take_effects(&self) -> Effects {
         self.effects.take()
