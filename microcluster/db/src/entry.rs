@@ -20,6 +20,7 @@ mod precondition;
 mod premise;
 mod raft_types;
 mod receipt;
+mod recording;
 mod recovery_id;
 mod request;
 mod request_id;
@@ -65,6 +66,7 @@ pub(crate) use raft_types::{
 };
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;
+pub(crate) use recording::{EncodedValues, Malformed, Recording};
 pub use recovery_id::RecoveryId;
 pub use request::EntryOutline;
 pub(crate) use request::{

@@ -10,7 +10,7 @@
 //! Entry kinds are 0 (blank), 1 (normal) and 2 (membership). A command is postcard after a version byte: 1 for an old
 //! batch of requests, 2 for a marker, 3 for a restore, and 4 for a batch with a byte of flags. Flag 1 marks a group of
 //! transactions, and flag 2 applies each request on a new connection. Version 5 is like 4, and its requests may carry a
-//! 256-bit ChaCha20 key and a stream number for each write.
+//! 256-bit ChaCha20 key and a stream number for each write. In version 6, a transaction stores each text once.
 
 use std::convert::Infallible;
 

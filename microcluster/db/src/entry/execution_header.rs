@@ -6,6 +6,8 @@ use super::raft_types::Command;
 pub(super) const EXECUTED_VERSION: u8 = 4;
 /// The same, for an entry in which a request has its own [`Randomness`](super::Randomness).
 pub(super) const SEEDED_VERSION: u8 = 5;
+/// The same, for an entry with a [`Recording`](super::Recording) or the position of a false precondition.
+pub(super) const RECORDED_VERSION: u8 = 6;
 
 const GROUP: u8 = 1;
 const ISOLATED: u8 = 2;
@@ -27,7 +29,7 @@ impl Execution {
     /// The header of `command`. `None` if the entry was logged without being executed.
     pub fn of(command: &Command) -> Option<Execution> {
         match *command.0 {
-            [EXECUTED_VERSION | SEEDED_VERSION, flags, ..] => Some(Execution {
+            [EXECUTED_VERSION..=RECORDED_VERSION, flags, ..] => Some(Execution {
                 is_group: flags & GROUP != 0,
                 is_isolated: flags & ISOLATED != 0,
                 has_succeeded: flags & SUCCEEDED != 0,

@@ -9,10 +9,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::failure::Failure;
 use super::permissions::Permissions;
+use super::recording::Recording;
 use super::statement::Statement;
 use super::write::{Body, IdempotencyKey, Randomness, RestoreParameters, Write};
 
-/// The variants of [`Body`] in their order, and the wrappers.
+/// The variants of [`Body`] and the wrappers, in the order of their introduction.
 #[derive(Deserialize)]
 enum Nested {
     Statements(Arc<[Statement]>),
@@ -25,6 +26,7 @@ enum Nested {
     Client(Option<Arc<Permissions>>, Option<Box<IdempotencyKey>>, Box<Nested>),
     Seeded(Box<Randomness>, Box<Nested>),
     WithEpilogue(Box<Nested>, Box<Statement>),
+    Recorded(Arc<Recording>),
 }
 
 /// The parts of a write from a wrapper inwards.
@@ -33,6 +35,7 @@ enum Layer<'a> {
     Seeded(&'a Write),
     WithEpilogue(&'a Write),
     Client(&'a Write),
+    Body(&'a Body),
 }
 
 impl<'de> Deserialize<'de> for Write {
@@ -50,6 +53,7 @@ impl Nested {
             Nested::WithCounters(statements) => Body::WithCounters(statements).into(),
             Nested::Parts(parts, is_piece) => Body::Parts { parts, is_piece }.into(),
             Nested::Restore(restore_parameters) => Body::Restore(restore_parameters).into(),
+            Nested::Recorded(recording) => Body::Recorded(recording).into(),
             Nested::Rejected(failure) => failure.into(),
             Nested::Client(permissions, key, inner) => Write { permissions, key, ..inner.flatten() },
             Nested::Seeded(random, inner) => Write { random: Some(random), ..inner.flatten() },
@@ -75,10 +79,12 @@ impl Serialize for Layer<'_> {
                 to.serialize_newtype_variant("Nested", 9, "WithEpilogue", &(Layer::Client(write), epilogue))
             }
             Layer::WithEpilogue(write) => Layer::Client(write).serialize(to),
-            Layer::Client(Write { permissions: None, key: None, body, .. }) => body.serialize(to),
+            Layer::Client(Write { permissions: None, key: None, body, .. }) => Layer::Body(body).serialize(to),
             Layer::Client(Write { permissions, key, body, .. }) => {
-                to.serialize_newtype_variant("Nested", 7, "Client", &(permissions, key, body))
+                to.serialize_newtype_variant("Nested", 7, "Client", &(permissions, key, Layer::Body(body)))
             }
+            Layer::Body(Body::Recorded(recording)) => to.serialize_newtype_variant("Nested", 10, "Recorded", recording),
+            Layer::Body(body) => body.serialize(to),
         }
     }
 }
@@ -86,7 +92,7 @@ impl Serialize for Layer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::RandomKey;
+    use crate::entry::{EncodedValues, RandomKey};
 
     #[track_caller]
     fn assert_encoding(write: &Write, expected: &[&[u8]]) {
@@ -106,6 +112,12 @@ mod tests {
         assert_encoding(&Body::Parts { parts: one(), is_piece: true }.into(), &[&[4], encoded, &[1]]);
         assert_encoding(&Body::Restore(restore).into(), &[&[5, 9, 0, 0], encoded]);
         assert_encoding(&Failure::Conflict.into(), &[&[6, 5]]);
+        let values = EncodedValues::of(&[1.into()]).unwrap();
+        let recording = Recording::new([("a", &values); 2].into_iter(), true);
+        assert_encoding(
+            &Body::Recorded(recording.into()).into(),
+            &[b"\x0a\x01\x01a", &[2, 0, 0], &[6], &[1, 1, 2, 1, 1, 2], &[1]],
+        );
     }
 
     #[test]

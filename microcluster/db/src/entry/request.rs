@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{PostcardReadError, PostcardWriteError};
-use super::execution_header::{EXECUTED_VERSION, Execution, SEEDED_VERSION};
+use super::execution_header::{EXECUTED_VERSION, Execution, RECORDED_VERSION, SEEDED_VERSION};
 use super::failure::Failure;
 use super::raft_types::{Command, Entry};
 use super::receipt::Receipt;
@@ -102,7 +102,7 @@ pub(crate) struct Batch {
 /// Why the requests of a log entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    #[error("a log entry has version {found}, this member knows up to {SEEDED_VERSION}: upgrade this member")]
+    #[error("a log entry has version {found}, this member knows up to {RECORDED_VERSION}: upgrade this member")]
     Version { found: u8 },
     #[error("a log entry is empty")]
     Empty,
@@ -138,8 +138,12 @@ impl Batch {
 
     /// Encodes requests that have already been executed.
     pub fn encode_executed(&self, execution: Execution) -> Result<Command, PostcardWriteError> {
-        let is_seeded = self.requests.iter().any(|request| request.write.random.is_some());
-        self.encode_after(&execution.header(if is_seeded { SEEDED_VERSION } else { EXECUTED_VERSION }))
+        let version = |Request { write, .. }: &Request| match write.body {
+            Body::Recorded(_) | Body::Rejected(Failure::Unmet(_)) => RECORDED_VERSION,
+            _ if write.random.is_some() => SEEDED_VERSION,
+            _ => EXECUTED_VERSION,
+        };
+        self.encode_after(&execution.header(self.requests.iter().map(version).fold(EXECUTED_VERSION, u8::max)))
     }
 
     fn encode_after(&self, header: &[u8]) -> Result<Command, PostcardWriteError> {
@@ -155,7 +159,7 @@ impl Batch {
         match command.0.split_first() {
             None => Err(DecodeError::Empty),
             Some((&(BATCH_VERSION | MARK_VERSION | RESTORE_VERSION), rest)) => Ok(postcard::from_bytes(rest)?),
-            Some((&(EXECUTED_VERSION | SEEDED_VERSION), [_flags, rest @ ..])) => Ok(postcard::from_bytes(rest)?),
+            Some((&(EXECUTED_VERSION..=RECORDED_VERSION), [_flags, rest @ ..])) => Ok(postcard::from_bytes(rest)?),
             Some((&found, _)) => Err(DecodeError::Version { found }),
         }
     }
@@ -204,6 +208,7 @@ fn may_change_rows(write: &Write) -> bool {
         _ if write.key.is_some() || write.epilogue.is_some() => true,
         Body::Mark | Body::Rejected(_) => false,
         Body::Statements(statements) => statements.iter().any(|statement| statement.sql != TEST_WRITE),
+        Body::Recorded(recording) => recording.texts.iter().any(|text| text != TEST_WRITE),
         _ => true,
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::counter::Counter;
 use super::failure::Failure;
 use super::permissions::Permissions;
+use super::recording::Recording;
 use super::request_id::RequestId;
 use super::seed::RandomKey;
 use super::statement::Statement;
@@ -35,8 +36,7 @@ pub(crate) enum Body {
     Script(String),
     /// No SQL. Every member pins its state here and computes a digest of it. The only request of its entry.
     Mark,
-    /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions return the same
-    /// values as they did in the closure.
+    /// How 0.2.0 and earlier log a transaction with [`Recording::has_counters`].
     WithCounters(Vec<Statement>),
     /// Statements with parameters, and texts of several statements without parameters.
     Parts {
@@ -50,6 +50,9 @@ pub(crate) enum Body {
     /// Stands in for a request that was rejected before the log, so that a retry gets the same outcome and the SQL
     /// never runs again. Only in an entry with an [`Execution`](super::Execution).
     Rejected(Failure),
+    /// The writes of a transaction. `nesting` encodes it, because the wrappers have taken this position.
+    #[serde(skip)]
+    Recorded(Arc<Recording>),
 }
 
 /// Identifies a write across a client's retries.
@@ -112,12 +115,23 @@ impl Body {
         match self {
             Body::Mark | Body::Rejected(_) => 0,
             Body::Script(script) => script.len(),
+            Body::Recorded(recording) => recording.size(),
             Body::Restore(restore_parameters) => restore_parameters.size(),
             Body::Statements(statements) => statements.iter().map(Statement::size).sum(),
             Body::WithCounters(statements) | Body::Parts { parts: statements, .. } => {
                 statements.iter().map(Statement::size).sum()
             }
         }
+    }
+
+    /// Only for 0.2.0: replaces a recording by statements that it can decode.
+    pub fn expand(&mut self) {
+        let Body::Recorded(recording) = self else { return };
+        *self = match recording.statements().collect::<Result<Vec<_>, _>>() {
+            Ok(statements) if recording.has_counters => Body::WithCounters(statements),
+            Ok(statements) => Body::Statements(statements.into()),
+            Err(error) => Body::Rejected(Failure::Refused { message: error.to_string() }),
+        };
     }
 
     /// Whether the request must be the only one of its entry.

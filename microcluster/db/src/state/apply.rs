@@ -368,18 +368,17 @@ impl Applier {
             self.level = None;
         }
         self.executor.limit_steps(place.execution.is_none());
-        let ran = self.executor.run(request, in_any_order)?;
+        let ran = self.executor.run(request, in_any_order, place.is_in_group() && request.write.random.is_some())?;
         // If the attempt with rows in any order fails too, `run_request` chooses between the failures.
         if ran.is_ok() || !in_any_order {
             self.failure = ran.as_ref().err().cloned();
             self.has_contradiction =
                 ran.as_ref().is_err_and(|failure| self.contradicts_first_run(request, place, failure));
         }
-        Ok(ran.map(|results| match (place.is_in_group(), &request.write.random) {
-            (false, _) => Outcome::Done(results),
+        Ok(ran.map(|outcome| match outcome {
             // The transactions of a group have had their results already.
-            (true, Some(_)) => Outcome::Committed(self.executor.receipts(&results)),
-            (true, None) => Outcome::Done(Vec::new()),
+            Outcome::Done(_) if place.is_in_group() => Outcome::Done(Vec::new()),
+            outcome => outcome,
         }))
     }
 

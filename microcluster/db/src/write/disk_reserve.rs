@@ -14,6 +14,7 @@ pub(super) fn may_use_reserve(scope: Scope, body: &Body, space: DiskSpace) -> bo
         Body::Mark | Body::Rejected(_) => true,
         Body::Restore(_) => false,
         Body::Script(text) => are_deletions([text.as_str()]),
+        Body::Recorded(recording) => are_deletions(recording.texts.iter().map(String::as_str)),
         Body::Statements(parts) => are_deletions(parts.iter().map(|part| &*part.sql)),
         Body::WithCounters(parts) | Body::Parts { parts, .. } => are_deletions(parts.iter().map(|part| &*part.sql)),
     };

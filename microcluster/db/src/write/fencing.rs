@@ -67,6 +67,7 @@ impl Fence {
             write.epilogue = Some(Box::new(guard));
             return false;
         }
+        write.body.expand();
         match &mut write.body {
             Body::Statements(all) => *all = all.iter().cloned().chain([guard]).collect(),
             Body::WithCounters(all) | Body::Parts { parts: all, .. } => all.push(guard),
@@ -74,7 +75,7 @@ impl Fence {
                 let parts = vec![Statement::new(std::mem::take(text)), guard];
                 write.body = Body::Parts { parts, is_piece: false };
             }
-            Body::Mark | Body::Restore(_) | Body::Rejected(_) => return false,
+            Body::Mark | Body::Restore(_) | Body::Rejected(_) | Body::Recorded(_) => return false,
         }
         true
     }

@@ -63,6 +63,9 @@ fn only_changes_rows(body: &Body) -> bool {
     let changes_rows = |statement: &Statement| Verb::of(&statement.sql).changes_rows();
     match body {
         Body::Statements(statements) => statements.iter().all(changes_rows),
+        Body::Recorded(recording) => {
+            !recording.has_counters && recording.texts.iter().all(|sql| Verb::of(sql).changes_rows())
+        }
         // A part without parameters may have further statements.
         Body::Parts { parts, .. } => parts.iter().all(|part| !part.parameters.is_empty() && changes_rows(part)),
         _ => false,

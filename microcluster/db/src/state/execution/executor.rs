@@ -37,7 +37,7 @@ use super::replay::Rules;
 use super::replay::step_limits::StepCounter;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::written_tables::{WriteNotes, Written};
-use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
+use crate::entry::{AccessedTables, Failure, Outcome, Permissions, QueryResult, Receipt, Request, Scope};
 use crate::state::journal_mode::set_journal_mode;
 use crate::state::work_unit;
 use error_classification::Stop;
@@ -82,8 +82,6 @@ pub(crate) struct Executor {
     /// A statement has changed the schema since [`Executor::take_schema_changed`].
     schema_changed: Cell<bool>,
     notes: WriteNotes,
-    /// `last_insert_rowid()` after each statement of the last request, unless it was a script.
-    rowids_after: RefCell<Vec<i64>>,
 }
 
 impl Executor {
@@ -149,7 +147,6 @@ impl Executor {
             nonce,
             schema_changed: Cell::new(false),
             notes: WriteNotes::default(),
-            rowids_after: RefCell::default(),
         };
         executor.install_rules(Rules::WorkLimits)?;
         Ok((executor, installed))
@@ -257,15 +254,16 @@ impl Executor {
 
     /// Runs all statements of a request in the open transaction. With `in_any_order`, its rows may refer to rows it
     /// adds later, and the foreign keys are checked at its end: see [`Executor::may_be_in_any_order`].
+    /// With `as_receipts`, the outcome has a receipt in place of each result.
     pub fn run(
         &self,
         request: &Request,
         in_any_order: bool,
-    ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
+        as_receipts: bool,
+    ) -> Result<Result<Outcome, Failure>, MachineError> {
         let allocated = work_unit::allocated_bytes();
         let (seed, streams) = request.randomness();
         self.environment.begin_request(request.time_ms, seed, streams);
-        self.rowids_after.borrow_mut().clear();
         self.scope.set(request.scope);
         self.begin_work(request.scope);
         self.note_stored_vocabulary_keys()?;
@@ -276,7 +274,7 @@ impl Executor {
         self.restrict(request.write.permissions.clone())?;
         self.begin_request(&request.write.body, in_any_order)?;
         self.guard.set_mode(Mode::Write(request.scope));
-        let mut collected = Collected::default();
+        let mut collected = Collected { receipts: as_receipts.then(Vec::new), ..Collected::default() };
         let ran = self
             .run_body(request, &mut collected)
             .and_then(|()| match self.finish_request(request.scope) {
@@ -287,7 +285,7 @@ impl Executor {
             .and_then(|()| if self.schema_changed.get() { self.check_schema(request.scope) } else { Ok(()) })
             .and_then(|()| Ok(self.check_growth()?));
         let ran = match ran {
-            Ok(()) => Ok(Ok(collected.results)),
+            Ok(()) => Ok(Ok(collected.receipts.map_or(Outcome::Done(collected.results), Outcome::Committed))),
             Err(Stop::Failure(failure)) => Ok(Err(failure)),
             Err(Stop::Sqlite(error)) => self.sort(error).map(Err),
         };
@@ -301,11 +299,6 @@ impl Executor {
         self.limit_cache(allocated);
         // SQLite may have turned the interruption into another error, or ignored it.
         work_unit::check_running().and(ran)
-    }
-
-    /// The receipts for the `results` of the last request, which consisted of single statements.
-    pub fn receipts(&self, results: &[QueryResult]) -> Vec<Receipt> {
-        results.iter().zip(self.rowids_after.take()).map(|(result, rowid)| Receipt::of(result, rowid)).collect()
     }
 
     /// Commits the open transaction, unless a failure that SQLite has ignored may have changed what it does.
@@ -426,6 +419,8 @@ impl Executor {
 #[derive(Default)]
 struct Collected {
     results: Vec<QueryResult>,
+    /// Set for a transaction, which has had its results already.
+    receipts: Option<Vec<Receipt>>,
     size: usize,
 }
 
@@ -435,8 +430,15 @@ impl Collected {
         self.results.push(result);
     }
 
+    /// Ends a statement, after which `last_insert_rowid()` is `rowid`.
+    fn end_statement(&mut self, rowid: i64) {
+        if let Some(receipts) = &mut self.receipts {
+            receipts.extend(self.results.drain(..).map(|result| Receipt::of(&result, rowid)));
+        }
+    }
+
     /// The number of the next statement, from 0 on: each has one result.
     fn next(&self) -> u64 {
-        self.results.len() as u64
+        (self.results.len() + self.receipts.as_ref().map_or(0, Vec::len)) as u64
     }
 }

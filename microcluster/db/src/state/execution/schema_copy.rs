@@ -9,7 +9,7 @@ use rusqlite::types::Value;
 
 use super::executor::{Executor, MachineError};
 use super::replay::Rules;
-use crate::entry::{Body, Failure, Permissions, QueryResult, Request, RequestId, Scope, Statement, Write};
+use crate::entry::{Body, Failure, Outcome, Permissions, Request, RequestId, Scope, Statement, Write};
 
 /// How many definitions run before their rows are set aside.
 const DEFINITIONS_PER_STEP: usize = 32;
@@ -31,8 +31,8 @@ impl SchemaCopy {
     }
 
     /// Runs a request, whose changes stay.
-    pub fn run(&self, request: &Request) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
-        self.0.run(request, false)
+    pub fn run(&self, request: &Request) -> Result<Result<Outcome, Failure>, MachineError> {
+        self.0.run(request, false, false)
     }
 
     /// Runs statements of a user.
@@ -40,7 +40,7 @@ impl SchemaCopy {
         &self,
         parts: Vec<Statement>,
         permissions: Option<Permissions>,
-    ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
+    ) -> Result<Result<Outcome, Failure>, MachineError> {
         let id = RequestId { origin: 0, sequence: 0 };
         let write = Write { permissions: permissions.map(Arc::new), ..Body::Parts { parts, is_piece: false }.into() };
         self.run(&Request {

@@ -1,7 +1,7 @@
 //! One run of a transaction: executes its statements on the local replica, and records those that write.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,14 +11,14 @@ use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
 use crate::entry::{
-    Body, Error, Outcome, Permissions, QueryResult, REQUEST_BYTES_MAX, Randomness, Receipt, Scope, Seed, Statement,
-    Value, Write,
+    Body, EncodedValues, Error, Outcome, Permissions, QueryResult, REQUEST_BYTES_MAX, Randomness, Receipt, Recording,
+    Scope, Seed, Statement, Value, Write,
 };
 use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
 use crate::state::reads::local_queries::Limits;
 use crate::state::work_unit::{Stopped, WorkUnit, allocated_bytes};
-use crate::state::{Analysis, Effects, Queried, Replica, TablesRead, TransactionExecutor, run_query};
+use crate::state::{Analysis, Effects, Level, Queried, Replica, TablesRead, TransactionExecutor, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -35,7 +35,12 @@ pub(super) enum RunMode {
 
 /// A statement that has succeeded, and will be logged.
 pub(super) struct RecordedWrite {
-    pub statement: Statement,
+    pub sql: Arc<str>,
+    values: EncodedValues,
+    /// No earlier write has this text.
+    pub is_new_text: bool,
+    /// What it counts for in the size limit.
+    pub bytes: usize,
     /// It changes a setting of the connection, which no rollback undoes.
     pub is_directive: bool,
     pub changes_schema: bool,
@@ -59,6 +64,10 @@ pub(super) struct Run {
     /// A checksum of the results of the writes, as long as the transaction may have to be replayed.
     pub digest: Cell<Option<u32>>,
     pub writes: RefCell<Vec<RecordedWrite>>,
+    /// The texts of those writes.
+    pub texts: RefCell<HashSet<Arc<str>>>,
+    /// Only for 0.2.0: the log repeats the text of each write.
+    repeats_texts: bool,
     /// The daemon's own write, after all others.
     pub epilogue: RefCell<Option<Statement>>,
     /// How many writes have started. Each gets the next stream of random values, also if it fails or is undone.
@@ -101,6 +110,8 @@ impl Run {
             trial: None,
             digest: Cell::default(),
             writes: RefCell::default(),
+            texts: RefCell::default(),
+            repeats_texts: access == RunMode::Locked && !shared.has_version(Level::EXACT_GUARDS),
             epilogue: RefCell::default(),
             attempts: Cell::default(),
             writes_bytes: Cell::default(),
@@ -130,14 +141,16 @@ impl Run {
 
     /// Takes the recorded writes. `None` if there are none.
     pub fn take_writes(&self) -> Option<Recorded> {
-        let (statements, streams): (Vec<Statement>, _) =
-            self.writes.take().into_iter().map(|write| (write.statement, write.stream)).unzip();
-        let epilogue = self.epilogue.take();
-        let body = match self.asks_for_connection_state.get() {
-            _ if statements.is_empty() && epilogue.is_none() => return None,
-            true => Body::WithCounters(statements),
-            false => Body::Statements(statements.into()),
-        };
+        let (writes, epilogue) = (self.writes.take(), self.epilogue.take());
+        if writes.is_empty() && epilogue.is_none() {
+            return None;
+        }
+        let recorded = writes.iter().map(|write| (&*write.sql, &write.values));
+        let mut body = Body::Recorded(Arc::new(Recording::new(recorded, self.asks_for_connection_state.get())));
+        if self.repeats_texts {
+            body.expand();
+        }
+        let streams = writes.iter().map(|write| write.stream).collect();
         let (seed, random) = match self.environment.1 {
             Seed::Predictable(seed) => (seed, None),
             Seed::Secret(key) => (0, Some(Box::new(Randomness { key, streams }))),
@@ -230,9 +243,14 @@ impl Run {
             self.brief.borrow_mut().clear();
         }
         let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
-        let bytes = self.writes_bytes.get() + statement.size();
-        if bytes > REQUEST_BYTES_MAX {
-            self.work_unit.stop(Stopped::TooLarge(bytes));
+        let values = EncodedValues::of(&statement.parameters).map_err(Error::other)?;
+        let known_text = self.texts.borrow().get(sql).cloned();
+        let is_new_text = known_text.is_none();
+        let growth = Recording::growth(is_new_text.then_some(sql), &values);
+        let bytes = if self.repeats_texts { statement.size() } else { growth };
+        let total = self.writes_bytes.get() + bytes;
+        if total > REQUEST_BYTES_MAX {
+            self.work_unit.stop(Stopped::TooLarge(total));
         }
         let is_independent = self.is_independent(analysis, &statement.parameters)?;
         let stream = match self.environment.1 {
@@ -269,15 +287,23 @@ impl Run {
             let seen = postcard::to_vec(&(&result, self.last_insert_rowid.get())).map_err(Error::other)?;
             self.digest.set(Some(crc32c::crc32c_append(digest, &seen)));
         }
-        self.writes_bytes.set(bytes);
+        self.writes_bytes.set(total);
         let result_bytes = result.size();
         self.results_bytes.set(self.results_bytes.get() + result_bytes);
-        self.work_unit.keep(statement.size());
+        self.work_unit.keep(bytes + size_of::<RecordedWrite>());
         let (is_directive, changes_schema) = (analysis.is_directive, analysis.touched.schema);
         let seen = Seen::of(sql, &result, self.effects.get().rowid);
         let is_void = analysis.counts_changes && !self.effects.get().has_written;
+        let sql = known_text.unwrap_or_else(|| {
+            let text = Arc::<str>::from(sql);
+            self.texts.borrow_mut().insert(Arc::clone(&text));
+            text
+        });
         self.writes.borrow_mut().push(RecordedWrite {
-            statement,
+            sql,
+            values,
+            is_new_text,
+            bytes,
             is_directive,
             changes_schema,
             is_void,

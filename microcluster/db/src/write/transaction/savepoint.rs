@@ -150,7 +150,10 @@ impl Run {
             match write.is_directive {
                 true => writes.push(write),
                 false => {
-                    self.writes_bytes.set(self.writes_bytes.get() - write.statement.size());
+                    if write.is_new_text {
+                        self.texts.borrow_mut().remove(&write.sql);
+                    }
+                    self.writes_bytes.set(self.writes_bytes.get() - write.bytes);
                     self.results_bytes.set(self.results_bytes.get() - write.result_bytes);
                 }
             }

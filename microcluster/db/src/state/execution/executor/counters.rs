@@ -7,8 +7,10 @@
 //! If a statement uses these functions, each write of its transaction is applied in a savepoint. At a savepoint, a
 //! full-text table writes its pending changes, which SQLite counts too.
 
+use std::borrow::Borrow;
+
 use super::{Collected, Executor, Stop};
-use crate::entry::{Scope, Statement};
+use crate::entry::{Malformed, Scope, Statement};
 use crate::state::execution::authorizer::Mode;
 
 /// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
@@ -49,7 +51,7 @@ impl Executor {
     /// Applies the writes of a closure as they ran there.
     pub(super) fn run_with_counters(
         &self,
-        statements: &[Statement],
+        statements: impl Iterator<Item = Result<impl Borrow<Statement>, Malformed>>,
         scope: Scope,
         collected: &mut Collected,
     ) -> Result<(), Stop> {
@@ -60,7 +62,7 @@ impl Executor {
             self.engine_execute("SAVEPOINT statement", ())?;
             self.settle(seen)?;
             self.guard.set_mode(Mode::Write(scope));
-            self.run_statement(index, statement, scope, collected)?;
+            self.run_statement(index, statement?.borrow(), scope, collected)?;
             if self.connection.is_autocommit() {
                 // The statement rolled back the whole transaction, which is the outcome.
                 return Ok(());

@@ -3,7 +3,7 @@
 use rusqlite::ErrorCode;
 
 use super::{Executor, MachineError};
-use crate::entry::{Error, Failure, is_corruption, is_local_fault};
+use crate::entry::{Error, Failure, Malformed, is_corruption, is_local_fault};
 use crate::state::execution::replay::Rules;
 use crate::state::work_unit;
 
@@ -31,6 +31,12 @@ impl Stop {
 impl From<rusqlite::Error> for Stop {
     fn from(error: rusqlite::Error) -> Self {
         Stop::Sqlite(error)
+    }
+}
+
+impl From<Malformed> for Stop {
+    fn from(error: Malformed) -> Self {
+        Stop::refused(error.to_string())
     }
 }
 

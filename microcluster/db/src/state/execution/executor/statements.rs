@@ -55,7 +55,15 @@ impl Executor {
             Body::Statements(statements) => (0..)
                 .zip(statements.iter())
                 .try_for_each(|(index, statement)| self.run_statement(index, statement, request.scope, collected)),
-            Body::WithCounters(statements) => self.run_with_counters(statements, request.scope, collected),
+            Body::WithCounters(statements) => {
+                self.run_with_counters(statements.iter().map(Ok), request.scope, collected)
+            }
+            Body::Recorded(recording) if recording.has_counters => {
+                self.run_with_counters(recording.statements(), request.scope, collected)
+            }
+            Body::Recorded(recording) => (0..)
+                .zip(recording.statements())
+                .try_for_each(|(index, statement)| self.run_statement(index, &statement?, request.scope, collected)),
             Body::Script(script) => self.run_script(script, collected),
             Body::Parts { parts, .. } => {
                 parts.iter().try_for_each(|part| self.run_part(part, request.scope, collected))
@@ -117,7 +125,7 @@ impl Executor {
                 }
             }
         }
-        self.rowids_after.borrow_mut().push(self.last_insert_rowid());
+        collected.end_statement(self.last_insert_rowid());
         Ok(())
     }
 

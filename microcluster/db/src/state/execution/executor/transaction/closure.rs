@@ -75,7 +75,7 @@ impl TransactionExecutor {
         if analysis.asks_for_connection_state || !analysis.counts_changes {
             self.settle_connection_state()?;
         }
-        let mut collected = Collected { results: Vec::new(), size: results_bytes };
+        let mut collected = Collected { size: results_bytes, ..Collected::default() };
         let ran = self.as_applier(&statement.sql, || {
             self.environment.begin_statement(stream);
             self.guard.take_touched();
