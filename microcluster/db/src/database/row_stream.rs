@@ -10,6 +10,7 @@ use crate::sql::prepare_one;
 use crate::state::dump::{CHUNK_BYTES, CHUNKS_MAX};
 use crate::state::work_unit;
 use crate::support::internal_handle::Internal;
+use crate::write::Requester;
 
 /// Writes a result in the format of a protocol. It runs on the thread of the read.
 pub trait RowEncoder: Send + 'static {
@@ -34,7 +35,7 @@ impl Internal<Database> {
         mut encoder: impl RowEncoder,
     ) -> Result<Chunks, Error> {
         let (sql, permissions) = (without_end(&query.sql)?.to_owned(), self.caller.permissions.clone());
-        let permits = self.inner.streams.permits(self.inner.timings.read).await?;
+        let permits = self.inner.streams.permits(Requester::current_key(), self.inner.timings.read).await?;
         self.inner.shared.wal.admit_slow_read().await;
         self.reach(consistency).await?;
         let epoch = self.inner.forwarder.await_migrations(&self.caller).await?;
@@ -112,7 +113,6 @@ mod tests {
     use crate::harness::Cluster;
     use crate::support::client_key::ClientKey;
     use crate::support::internal_handle::AsInternal;
-    use crate::write::Requester;
 
     const NUMBERS: &str = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n)";
 

@@ -127,8 +127,8 @@ impl ReadScheduler {
         queued.await.unwrap_or(Err(Error::ShuttingDown))
     }
 
-    /// Waits for the turn of the current client, for a read that starts its own thread.
-    pub async fn permits(&self, timeout: Duration) -> Result<Option<ReadPermits>, Error> {
+    /// Waits for the turn of `client`, for a read that starts its own thread.
+    pub async fn permits(&self, client: Option<ClientKey>, timeout: Duration) -> Result<Option<ReadPermits>, Error> {
         let Some(client) = client else { return Ok(None) };
         let queues = [self.queue_of(client), Arc::clone(&self.threads)];
         tokio::time::timeout(timeout, acquire_permits(queues)).await.map_err(|_| BUSY)
