@@ -65,7 +65,7 @@ pub use dump::Contents;
 pub use error::SnapshotError;
 pub(crate) use error::{ApplyError, WriterError};
 pub(crate) use execution::executor::{
-    APPLICATION_MARKERS, Analysis, ConnectionState, Effects, Executor, Footprint, KnownTables, Queried,
+    APPLICATION_MARKERS, Analysis, ConnectionState, Effects, Footprint, KnownTables, Queried, Step,
     TransactionExecutor, query as run_query, rebuild_marker, reserve_row,
 };
 pub(crate) use execution::replay::Rules;

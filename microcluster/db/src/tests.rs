@@ -36,6 +36,7 @@ mod rollback;
 mod routine_sql;
 mod schemas;
 mod seeds;
+mod series;
 mod session;
 mod shortage;
 mod simulator;

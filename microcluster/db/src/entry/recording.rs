@@ -101,7 +101,8 @@ mod tests {
         let encoded = postcard::to_vec(&recording).unwrap();
         let decoded: Recording = postcard::from_bytes(&encoded).unwrap();
         assert_eq!(decoded.statements().collect::<Result<Vec<_>, _>>().unwrap(), statements);
-        let growth = |(at, values)| Recording::growth([0, 7].contains(&at).then(|| &*statements[at].sql), values);
+        let growth =
+            |(at, values): (usize, _)| Recording::growth([0, 7].contains(&at).then(|| &*statements[at].sql), values);
         assert_eq!(values.iter().enumerate().map(growth).sum::<usize>(), recording.size());
         assert!(encoded.len() < recording.size());
     }

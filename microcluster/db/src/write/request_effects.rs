@@ -44,7 +44,7 @@ mod tests {
                 for member in [1, 2] {
                     let (scope, db) = (CallScope::new(None), cluster.db(member));
                     drop(CallScope::enter(Some(scope.clone()), db.execute_batch(sql)).await);
-                    assert_eq!(scope.is_misreported_by(503.try_into().unwrap()), is_effect, "{sql} on {member}");
+                    assert_eq!(scope.is_misreported_by(503_u16.try_into().unwrap()), is_effect, "{sql} on {member}");
                 }
             }
         });

@@ -49,7 +49,7 @@ pub(crate) use counters::{ConnectionState, RESET, RESET_TABLE};
 pub(crate) use error_classification::cut;
 pub(crate) use reserved_names::{APPLICATION_MARKERS, rejected_key};
 pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
-pub(crate) use transaction::{Analysis, Effects, Footprint, KnownTables, TransactionExecutor};
+pub(crate) use transaction::{Analysis, Effects, Footprint, KnownTables, Step, TransactionExecutor};
 
 /// A failure of this machine, which leaves a request without an outcome.
 pub(crate) type MachineError = rusqlite::Error;

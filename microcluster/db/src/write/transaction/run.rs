@@ -1,5 +1,7 @@
 //! One run of a transaction: executes its statements on the local replica, and records those that write.
 
+mod series;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -18,8 +20,9 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::execution::determinism::Hazard;
 use crate::state::reads::local_queries::Limits;
 use crate::state::work_unit::{Stopped, WorkUnit, allocated_bytes};
-use crate::state::{Analysis, Effects, Level, Queried, Replica, TablesRead, TransactionExecutor, run_query};
+use crate::state::{Analysis, Effects, Level, Queried, Replica, Step, TablesRead, TransactionExecutor, run_query};
 use crate::write::forwarder::Recorded;
+use series::Series;
 
 /// The size limit of the rows of one query under the write lock.
 const ROWS_BYTES_MAX: usize = 1 << 30;
@@ -68,6 +71,8 @@ pub(super) struct Run {
     pub texts: RefCell<HashSet<Arc<str>>>,
     /// Only for 0.2.0: the log repeats the text of each write.
     repeats_texts: bool,
+    /// Set while the savepoint of the last writes is open.
+    series: Cell<Option<Series>>,
     /// The daemon's own write, after all others.
     pub epilogue: RefCell<Option<Statement>>,
     /// How many writes have started. Each gets the next stream of random values, also if it fails or is undone.
@@ -112,6 +117,7 @@ impl Run {
             writes: RefCell::default(),
             texts: RefCell::default(),
             repeats_texts: access == RunMode::Locked && !shared.has_version(Level::EXACT_GUARDS),
+            series: Cell::default(),
             epilogue: RefCell::default(),
             attempts: Cell::default(),
             writes_bytes: Cell::default(),
@@ -217,7 +223,7 @@ impl Run {
     /// Compiles a statement.
     pub fn analyze(&self, sql: &str) -> Result<Arc<Analysis>, Error> {
         self.work_unit.note_statement(sql);
-        let analysis = self.with(|connection| connection.analyze(sql))?;
+        let analysis = self.within_series(|connection| connection.analyze(sql))?;
         self.check_ordinary(&analysis).map(|()| analysis)
     }
 
@@ -242,7 +248,7 @@ impl Run {
         if !analysis.is_ordinary {
             self.brief.borrow_mut().clear();
         }
-        let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
+        let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len());
         let values = EncodedValues::of(&statement.parameters).map_err(Error::other)?;
         let known_text = self.texts.borrow().get(sql).cloned();
         let is_new_text = known_text.is_none();
@@ -255,26 +261,34 @@ impl Run {
         let is_independent = self.is_independent(analysis, &statement.parameters)?;
         let stream = match self.environment.1 {
             // Its entry has no space for stream numbers.
-            Seed::Predictable(_) => index,
+            Seed::Predictable(_) => index as u64,
             Seed::Secret(_) => self.attempts.replace(self.attempts.get() + 1),
         };
-        let result = self.with(|connection| {
+        let result = self.within_series(|connection| {
+            let series = self.series_for(connection, analysis)?;
+            let (has_savepoint, keeps_savepoint) = (self.series.take().is_some(), series.is_some());
+            let step = Step { index, stream, results_bytes: self.results_bytes.get(), has_savepoint, keeps_savepoint };
             let run = |executor: &TransactionExecutor| {
-                executor.run_in_closure((index, stream), self.results_bytes.get(), &statement, analysis, |hazard| {
-                    match hazard {
-                        Hazard::ConnectionState => {
-                            self.is_isolated.set(true);
-                            Ok(())
-                        }
-                        Hazard::Random(message) => Err(Error::Refused { message }),
-                        Hazard::Unknown(message) => Err(Error::Sql { message }),
+                executor.run_in_closure(step, &statement, analysis, |hazard| match hazard {
+                    Hazard::ConnectionState => {
+                        self.is_isolated.set(true);
+                        Ok(())
                     }
+                    Hazard::Random(message) => Err(Error::Refused { message }),
+                    Hazard::Unknown(message) => Err(Error::Sql { message }),
                 })
             };
             let result = if analysis.touched.schema { connection.define(sql, run) } else { run(&connection.executor) };
             connection.is_spent |= connection.executor.has_removed_names();
             self.effects.set(connection.executor.take_effects());
             let rows = connection.executor.take_written_rows();
+            match series {
+                _ if result.is_ok() => self.series.set(series),
+                Some(series) if has_savepoint && connection.executor.is_in_transaction() => {
+                    self.repeat_series(connection, series)?;
+                }
+                _ => {}
+            }
             // Otherwise the transaction neither runs on trial nor gets a successor that does.
             if self.digest.get().is_some() && result.is_ok() {
                 connection.changes.note(analysis, rows, is_independent);
@@ -324,6 +338,11 @@ impl Run {
 
     /// Works on the connection, inside the transaction and under its deadline.
     pub fn with<T>(&self, work: impl FnOnce(&mut Connection) -> Result<T, Error>) -> Result<T, Error> {
+        self.within_series(|connection| self.end_series(connection).and_then(|()| work(connection)))
+    }
+
+    /// The same, in the savepoint of the last writes if that is open.
+    fn within_series<T>(&self, work: impl FnOnce(&mut Connection) -> Result<T, Error>) -> Result<T, Error> {
         self.work_unit.check();
         self.check()?;
         let Some(mut slot) = self.session.0.try_lock() else {

@@ -19,6 +19,7 @@ use crate::state::execution::determinism::ReadNames;
 use crate::state::execution::replay::Rules;
 
 pub(crate) use analysis::Analysis;
+pub(crate) use closure::Step;
 pub(crate) use effects::Effects;
 pub(crate) use footprint::{Footprint, KnownTables};
 

@@ -6,8 +6,7 @@ use crate::state::execution::determinism::{Reach, unknown_name};
 use crate::state::execution::executor::Stop;
 
 impl TransactionExecutor {
-    /// Runs the write `sql` without the names for reads. The caller has opened the write's savepoint, so full-text
-    /// tables have no pending changes.
+    /// Runs the write `sql` without the names for reads.
     pub(super) fn as_applier(&self, sql: &str, run: impl FnOnce() -> Result<(), Stop>) -> Result<(), Stop> {
         let Some(names) = &self.read_names else { return run() };
         let has_temporary = self.request_state.borrow().has_temporary;
@@ -16,6 +15,8 @@ impl TransactionExecutor {
             Reach::Permanent(message) => return Err(Stop::sql(format!("{message}: it is registered only for reads"))),
             Reach::Removable => self.has_removed_names.set(true),
         }
+        // At a savepoint, full-text tables write their pending changes, which the new schema would not know of.
+        self.as_engine(|connection| connection.execute_batch("SAVEPOINT names; RELEASE names"))?;
         let removed = self.as_engine(|connection| names.remove(connection)).and_then(|()| self.reload_schema());
         let ran = match removed.map_err(Stop::from).and_then(|()| run()) {
             Err(Stop::Sqlite(error)) => Err(self.sort(error).map_or_else(Stop::Sqlite, with_remedy)),

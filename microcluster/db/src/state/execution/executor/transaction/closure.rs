@@ -12,6 +12,21 @@ use crate::state::execution::executor::counters::{ConnectionState, PUT_ROWID, RE
 use crate::state::execution::executor::{Collected, Stop};
 use crate::state::work_unit::{self, Stopped};
 
+/// The place of a write in its transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct Step {
+    /// How many earlier writes are recorded.
+    pub index: usize,
+    /// The stream of its random values.
+    pub stream: u64,
+    /// The size of the earlier results, with which its own have to fit.
+    pub results_bytes: usize,
+    /// It runs in the savepoint that an earlier write has kept. A failure undoes all writes in that savepoint.
+    pub has_savepoint: bool,
+    /// After a success, the savepoint stays open until [`TransactionExecutor::end_series`].
+    pub keeps_savepoint: bool,
+}
+
 impl TransactionExecutor {
     /// Sets the time, the random numbers and the permissions of a closure.
     pub fn begin_closure(
@@ -37,47 +52,53 @@ impl TransactionExecutor {
         Ok(())
     }
 
-    /// Runs the `index`th writing statement of a closure, with the random values of `stream`. A failed statement
-    /// changes nothing. It also fails if it has a hazard that `accept` rejects, or if its rows do not fit with the
-    /// `results_bytes` of the earlier writes.
+    /// Runs a write. One that fails changes nothing. It also fails if it has a hazard that `accept` rejects.
     pub fn run_in_closure(
         &self,
-        (index, stream): (u64, u64),
-        results_bytes: usize,
+        step: Step,
         statement: &Statement,
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
     ) -> Result<QueryResult, Error> {
-        self.try_in_closure((index, stream), results_bytes, statement, analysis, accept).unwrap_or_else(|error| {
-            // A part of the statement may have stayed in the transaction.
-            if self.is_in_transaction() && self.engine_execute("ROLLBACK", ()).is_err() {
-                work_unit::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
-            }
-            Err(error)
-        })
+        // A part of the statement may have stayed in the transaction.
+        self.try_in_closure(step, statement, analysis, accept).inspect_err(|_| self.roll_back())?
+    }
+
+    /// Releases the savepoint that a write has kept. After an error, the transaction is rolled back.
+    pub fn end_series(&self) -> Result<(), Error> {
+        self.engine_execute("RELEASE statement", ()).inspect_err(|_| self.roll_back())?;
+        Ok(())
+    }
+
+    /// Rolls the whole transaction back, or else stops its work unit.
+    pub fn roll_back(&self) {
+        if self.is_in_transaction() && self.engine_execute("ROLLBACK", ()).is_err() {
+            work_unit::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
+        }
     }
 
     /// After the outer error, the state of the transaction is unknown.
     fn try_in_closure(
         &self,
-        (index, stream): (u64, u64),
-        results_bytes: usize,
+        step: Step,
         statement: &Statement,
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
     ) -> Result<Result<QueryResult, Error>, Error> {
         self.clear_hazard();
         self.note_stored_vocabulary_keys()?;
-        if index == 0 {
+        if step.index == 0 {
             self.reset_connection_state()?;
         }
-        self.engine_execute("SAVEPOINT statement", ())?;
+        if !step.has_savepoint {
+            self.engine_execute("SAVEPOINT statement", ())?;
+        }
         if analysis.asks_for_connection_state || !analysis.counts_changes {
             self.settle_connection_state()?;
         }
-        let mut collected = Collected { size: results_bytes, ..Collected::default() };
+        let mut collected = Collected { size: step.results_bytes, ..Collected::default() };
         let ran = self.as_applier(&statement.sql, || {
-            self.environment.begin_statement(stream);
+            self.environment.begin_statement(step.stream);
             self.guard.take_touched();
             self.guard.set_mode(Mode::Write(self.scope.get()));
             let prepared = self.prepare(&statement.sql)?;
@@ -105,7 +126,9 @@ impl TransactionExecutor {
                 self.engine_execute("ROLLBACK TO statement", ())?;
             }
         }
-        self.engine_execute("RELEASE statement", ())?;
+        if failure.is_some() || !step.keeps_savepoint {
+            self.engine_execute("RELEASE statement", ())?;
+        }
         Ok(failure
             .map_or_else(|| Ok(collected.results.pop().unwrap_or(QueryResult::Changed { rows_affected: 0 })), Err))
     }
