@@ -186,9 +186,8 @@ impl Action {
     /// The 504 keeps the original message and payload. If the body has no envelope, `Action::errors` renders it again.
     ///
     /// A rollback, a rejected write, a write that provably changed no row and a presence heartbeat are not effects.
-    /// Neither is a call that was not sent, or that got 503 or 429. If the daemon cannot prove that a write changed
-    /// nothing, the write counts. So every schema statement counts. Outside a transaction, so does a write over 16 KiB,
-    /// or one that names a table with a `BEFORE` or `INSTEAD OF` trigger.
+    /// Neither is a call that was not sent, or that got 503 or 429. If the daemon cannot tell that a write changed
+    /// nothing, the write counts. So every schema statement counts, and so does a write that a failover has repeated.
     pub fn side_effects(self) -> Action {
         let inner = self.route.handler.clone();
         let handler: api::Handler = Arc::new(move |request, state| {
