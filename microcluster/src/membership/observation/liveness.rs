@@ -8,11 +8,11 @@ mod member_status;
 mod other_side;
 mod unknown_leader;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use microcluster_client::{Name, UntrustedPeer};
+use microcluster_client::Name;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -24,6 +24,7 @@ pub(crate) use self::heartbeat_record::Round;
 use self::other_side::OtherSide;
 pub(crate) use self::other_side::{Contact, Introduction};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
+use self::unknown_leader::{Hint, Receipt};
 use crate::db::{AsInternal, Database, NodeId, PeerVerdict, ResponseTimeout};
 use crate::membership::local::LocalMember;
 use crate::membership::tables::members::MemberRow;
@@ -46,10 +47,10 @@ pub(crate) struct Liveness {
     rebuild_requests: Mutex<HashMap<Name, Instant>>,
     /// The members that respond to this member but cannot connect to it.
     not_reached_by: Mutex<Vec<Name>>,
-    /// This member's last log index, and the time, at the most recent call from a leader that it does not trust.
-    unknown_leader: Mutex<Option<(u64, Instant)>>,
-    /// What the daemons that reject this member, or that it rejects, have said about themselves, and when.
-    untrusted_peers: Mutex<BTreeMap<Name, (UntrustedPeer, Instant)>>,
+    /// Only for 0.2.0: the most recent call from a leader that this member does not trust.
+    unknown_leader: Mutex<Option<Receipt>>,
+    /// What the daemons that reject this member, or that it rejects, have said about themselves. The newest first.
+    hints: Mutex<Vec<Hint>>,
     /// The daemons on the other side of a recovery.
     other_side: OtherSide,
     /// Wakes the tasks that compare timestamps after cluster time was corrected.
@@ -66,7 +67,7 @@ impl Liveness {
             rebuild_requests: Mutex::default(),
             not_reached_by: Mutex::default(),
             unknown_leader: Mutex::default(),
-            untrusted_peers: Mutex::default(),
+            hints: Mutex::default(),
             other_side: OtherSide::new(),
             time_changed: Notify::new(),
         }

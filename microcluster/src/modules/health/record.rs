@@ -77,7 +77,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: 
     if let Some(report) = &mut record.report {
         report.slow_writes = own_slow_writes(node, caller);
         report.other_side = other_side.unwrap_or_default();
-        report.untrusted_peers = node.liveness.untrusted_peers();
+        report.untrusted_peers = node.liveness.untrusted_peers(state.settings().heartbeat_interval);
     }
     record.steps = Some(steps(node, false).await);
     record.failed_hooks = node.known_members.failures.lock().clone();
@@ -168,7 +168,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     report.not_reached_by = node.liveness.not_reached_by();
     report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
     report.has_unconfirmed_leader = raft.has_quorum && !quorum && !raft.is_leader();
-    report.untrusted_peers = node.liveness.untrusted_peers();
+    report.untrusted_peers = node.liveness.untrusted_peers(state.settings().heartbeat_interval);
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = backups;
     report.bucket = state.components().optional.shipping.as_ref().map(|shipping| shipping.status(node.now()));

@@ -61,7 +61,8 @@ impl Liveness {
             let error = results.get(&row.id)?.as_ref().err();
             self.note_probe(row, error).await;
             let is_rejected = matches!(error, Some(ProbeError::NotTrusted(_)));
-            if is_rejected && row.role.is_full() && self.system_db.status().has_quorum {
+            let is_old = row.versions.schema_internal < Level::EXACT_GUARDS;
+            if is_rejected && is_old && row.role.is_full() && self.system_db.status().has_quorum {
                 self.call_as_cluster(row).await;
             }
             Some(())

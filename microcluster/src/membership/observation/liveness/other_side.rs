@@ -220,7 +220,8 @@ impl Liveness {
         let meetings = &self.other_side.meetings;
         if other.recovery == own.recovery {
             if let Some(log_end) = other.log_end {
-                self.record_untrusted_peer(UntrustedPeer::new(other.contact.name.clone(), other.has_quorum, log_end));
+                let peer = UntrustedPeer::new(other.contact.name.clone(), other.has_quorum, log_end);
+                self.record_hint(peer, other.contact.certificate);
             }
             return meetings.retain(&self.local, |meeting| meeting.contact.address != other.contact.address).await;
         }
