@@ -34,7 +34,6 @@ pub(crate) mod metrics;
 mod mounted_service;
 pub(crate) mod openapi;
 mod origin_policy;
-pub(crate) mod rare_headers;
 pub(crate) mod rbac;
 mod reader_pause;
 mod release_signal;

@@ -96,7 +96,7 @@ pub(super) const PASSED_ON: HeaderName = HeaderName::from_static("microcluster-p
 
 /// Whether another member has forwarded the request to this one.
 pub(crate) fn is_forwarded(request: &axum::extract::Request) -> bool {
-    super::rare_headers::contains(request.headers(), &PASSED_ON)
+    request.headers().contains_key(PASSED_ON)
 }
 
 impl Caller {

@@ -3,7 +3,6 @@
 use http::HeaderMap;
 use microcluster_client::internal::key_headers::KEY;
 
-use crate::api::rare_headers;
 use crate::error::Error;
 
 const BYTES_MAX: usize = 255;
@@ -27,7 +26,7 @@ pub(crate) struct Key {
 impl KeySyntax {
     /// `None` if the request has no key.
     pub fn parse(self, headers: &HeaderMap) -> Result<Option<Key>, Error> {
-        let Some(value) = rare_headers::find(headers, &KEY) else { return Ok(None) };
+        let Some(value) = headers.get(KEY) else { return Ok(None) };
         let is_repeated = headers.get_all(KEY).iter().nth(1).is_some();
         let parts = value.to_str().ok().and_then(|text| self.split(text, is_repeated));
         let (name, number) = parts.filter(|(name, _)| !name.is_empty()).ok_or_else(|| self.rejection())?;

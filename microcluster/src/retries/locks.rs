@@ -11,7 +11,6 @@ use microcluster_client::path_segment;
 
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
 use crate::membership::tables::request_records::LockClaim;
 
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ impl HeldLocks {
     /// The locks of the request's caller. Removes the header unless a member has sent it, so that a forwarded request
     /// cannot pass for that member's own call.
     pub fn of_caller(context: &RequestContext, headers: &mut HeaderMap) -> HeldLocks {
-        if !rare_headers::contains(headers, &LOCK_GROUP) {
+        if !headers.contains_key(LOCK_GROUP) {
             return HeldLocks::default();
         }
         if !matches!(context.connected(), Caller::Member(_)) {

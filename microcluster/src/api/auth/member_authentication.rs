@@ -7,7 +7,6 @@ use http::{HeaderMap, StatusCode};
 use super::user_authentication;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
 use crate::api::route::{Route, RouteAccess};
 use crate::db::AsInternal;
 use crate::error::Error;
@@ -62,7 +61,7 @@ pub(crate) fn check_member(route: &Route, context: &RequestContext, headers: &He
 /// Rejects a member whose database stems from another recovery than this member's, because the two may belong to
 /// different clusters by now. Clients send no such header.
 pub(crate) fn check_recovery(context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
-    let header = rare_headers::find(headers, &Peers::RECOVERY);
+    let header = headers.get(Peers::RECOVERY);
     let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
@@ -75,7 +74,7 @@ pub(crate) fn check_recovery(context: &RequestContext, headers: &HeaderMap) -> R
         node.name
     );
     // The client of a forwarded request receives this response, and has set no precondition.
-    if rare_headers::contains(headers, &PASSED_ON) {
+    if headers.contains_key(PASSED_ON) {
         return Err(Error::unavailable(message));
     }
     Err(Error::new(StatusCode::PRECONDITION_FAILED, message))

@@ -41,7 +41,6 @@ use super::user_authentication::invalid;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
 use crate::api::request_scope::{GuardedWork, RequestScope};
 use crate::api::route::{OnDisconnect, Route};
 use crate::api::streams::websocket_close::End;
@@ -172,7 +171,7 @@ impl Revocation {
         let mut requirements = credential.as_ref().and_then(|it| it.requirement()).map_or_else(Vec::new, |it| vec![it]);
         if let (Some(_), Some(certificate)) = (&context.member, context.connection.certificate) {
             let node = context.state.joined_node()?;
-            is_forwarded = rare_headers::contains(headers, &PASSED_ON);
+            is_forwarded = headers.contains_key(PASSED_ON);
             // A mutating request continues even if the member that forwarded it is removed, because the request may be
             // that removal.
             let is_initial = is_forwarded && route.on_disconnect != OnDisconnect::Cancel;

@@ -18,7 +18,6 @@ use serde::de::IgnoredAny;
 use crate::api::auth::revocation::Revocation;
 use crate::api::caller::PASSED_ON;
 use crate::api::disconnect::Disconnect;
-use crate::api::rare_headers;
 use crate::api::streams::websocket_close::End;
 use crate::node::Node;
 
@@ -43,7 +42,7 @@ impl DisconnectNotice {
     }
 
     pub fn write(notice: Option<&DisconnectNotice>, headers: &mut HeaderMap) {
-        rare_headers::remove(headers, &HEADER);
+        headers.remove(HEADER);
         if let Some(DisconnectNotice { id, disconnect, revocation }) = notice {
             // A revocation needs the ID, so the disconnect then gets a notice too.
             let is_gone = disconnect.is_disconnected() && revocation.is_none();
@@ -103,7 +102,7 @@ impl ForwardedClients {
         revocation: Option<&Revocation>,
     ) -> Option<ListedClient<'_>> {
         // The access checks remove `PASSED_ON` unless a member has sent it.
-        let value = rare_headers::find(headers, &HEADER).filter(|_| rare_headers::contains(headers, &PASSED_ON))?;
+        let value = headers.get(HEADER).filter(|_| headers.contains_key(PASSED_ON))?;
         if *value == GONE {
             disconnect.signal();
         }

@@ -30,7 +30,6 @@ use crate::api::caller::PASSED_ON;
 use crate::api::context::RequestContext;
 use crate::api::limits::admission_control::client_key;
 use crate::api::limits::body_limits;
-use crate::api::rare_headers;
 use crate::api::route::Route;
 use crate::api::streams::stream_shutdown::is_endless;
 use crate::api::streams::websocket_close::{End, StreamOwner};
@@ -136,7 +135,7 @@ impl<'a> Proxied<'a> {
         let late = |_| client::Error::Timeout { server: Server::Tls(address), after: self.timeout };
         let sent = tokio::time::timeout(self.timeout, sent).await.map_err(|e| Failure::Unknown(late(e).into()))?;
         let sent = sent.and_then(|mut response| {
-            let is_handled = rare_headers::remove(response.headers_mut(), &PASSED_ON).is_some();
+            let is_handled = response.headers_mut().remove(PASSED_ON).is_some();
             let is_misdirected = response.status() == StatusCode::MISDIRECTED_REQUEST && !is_handled;
             match is_misdirected && self.context.is_for_leader && !to.is_core {
                 true => Err(Failure::NotExecuted(no_leader())),
@@ -255,7 +254,7 @@ impl<'a> Proxied<'a> {
         for name in
             [TRANSFER_ENCODING, EXPECT].into_iter().chain([CONNECTION, UPGRADE].into_iter().filter(|_| !is_upgrade))
         {
-            rare_headers::remove(&mut headers, &name);
+            headers.remove(name);
         }
         // A handler may have replaced the body before it forwards the request.
         if let (Some(_), Some(length)) = (headers.remove(CONTENT_LENGTH), self.body.length()) {
@@ -306,8 +305,8 @@ impl<'a> Proxied<'a> {
     ) -> Response {
         let (mut head, body) = response.into_parts();
         head.version = Version::default();
-        rare_headers::remove(&mut head.headers, &CONNECTION);
-        rare_headers::remove(&mut head.headers, &TRANSFER_ENCODING);
+        head.headers.remove(CONNECTION);
+        head.headers.remove(TRANSFER_ENCODING);
         let is_head = self.head.method == Method::HEAD;
         let response = Response::from_parts(head, Body::new(Relayed { body, is_head, _share, _connection }));
         if is_endless(&response) { chunk_framing::unframe(response) } else { response }

@@ -16,7 +16,6 @@ use crate::api::caller::{Caller, is_forwarded};
 use crate::api::cors::is_preflight;
 use crate::api::disconnect::Disconnect;
 use crate::api::limits::admission_control::on_connection;
-use crate::api::rare_headers;
 use crate::api::route::{Head, OnDisconnect, RouteAccess, Visibility};
 use crate::error::Error;
 use crate::retries::owner::AcceptedName;
@@ -64,7 +63,7 @@ pub(super) async fn authorize(
         _ => None,
     };
     if !route.is_core() {
-        context.calls = Some(CallScope::new(rare_headers::find(request.headers(), &CallScope::CHAIN).cloned()));
+        context.calls = Some(CallScope::new(request.headers().get(CallScope::CHAIN).cloned()));
     }
     context.disconnect = (route.on_disconnect == OnDisconnect::Continue).then(Disconnect::default);
     let revocation = Revocation::of(route, context, request.headers(), forwarded_user, acceptance)?;

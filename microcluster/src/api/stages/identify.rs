@@ -6,7 +6,6 @@ use microcluster_client::internal::{PeerCall, QueryString};
 use super::exchange::Call;
 use crate::api::caller::is_forwarded;
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
 use crate::api::route::{Placement, Tracking};
 use crate::error::Error;
 use crate::retries::key::RequestKey;
@@ -22,7 +21,7 @@ pub(super) enum Identified {
 }
 
 pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
-    if rare_headers::contains(call.request.headers(), &LOCK_GROUP) {
+    if call.request.headers().contains_key(LOCK_GROUP) {
         inherit_locks(call)?;
     }
     if call.route.tracking.has_records() {
@@ -32,9 +31,9 @@ pub(super) async fn identify(call: &mut Call) -> Result<Identified, Error> {
     if request.method().is_safe() || route.is_idempotent {
         return Ok(Identified::MayRun);
     }
-    let has_key = rare_headers::contains(request.headers(), &KEY);
+    let has_key = request.headers().contains_key(KEY);
     // The client says that it means the daemon's guarantee, and not one that the handler may give.
-    let is_required = rare_headers::contains(request.headers(), &REQUIRE_KEY);
+    let is_required = request.headers().contains_key(REQUIRE_KEY);
     if route.tracking == Tracking::Sql {
         return if is_required && !has_key { Err(key_missing()) } else { Ok(Identified::MayRun) };
     }

@@ -15,8 +15,6 @@ use http::HeaderName;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use hyper::body::Frame;
 
-use crate::api::rare_headers;
-
 /// The content type of server-sent events, which never end by themselves.
 const EVENTS: &[u8] = b"text/event-stream";
 
@@ -49,7 +47,7 @@ pub(crate) fn is_endless(response: &Response) -> bool {
     let has_events = content_type
         .and_then(|value| value.get(..EVENTS.len()))
         .is_some_and(|value| value.eq_ignore_ascii_case(EVENTS));
-    has_events || rare_headers::find(response.headers(), &ENDLESS).is_some()
+    has_events || response.headers().contains_key(ENDLESS)
 }
 
 /// Closes a streaming response after `over` has completed: cleanly between two chunks, or with an error if their

@@ -5,7 +5,6 @@
 use http::{HeaderMap, HeaderName};
 
 use super::Revocation;
-use crate::api::rare_headers;
 use crate::api::streams::websocket_close::End;
 
 const HEADER: HeaderName = HeaderName::from_static("microcluster-cancel-on-disconnect");
@@ -20,7 +19,7 @@ impl CancelOnDisconnect<'_> {
     }
 
     pub fn is_requested(headers: &HeaderMap) -> bool {
-        rare_headers::contains(headers, &HEADER)
+        headers.contains_key(HEADER)
     }
 
     pub fn disarm(mut self) {

@@ -8,7 +8,6 @@ use microcluster_client::{CredentialKind, Fingerprint};
 use super::rejection;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
-use crate::api::rare_headers;
 use crate::api::streams::websocket_close::End;
 use crate::error::Error;
 use crate::users::Credential;
@@ -38,7 +37,7 @@ impl ForwardedCredential {
     }
 
     pub fn write(credential: Option<ForwardedCredential>, headers: &mut HeaderMap) {
-        rare_headers::remove(headers, &HEADER);
+        headers.remove(HEADER);
         let text = credential.map(|known| format!("{} {}", known.fingerprint, known.expires_at));
         if let Some(Ok(value)) = text.map(HeaderValue::try_from) {
             headers.insert(HEADER, value);
@@ -47,7 +46,7 @@ impl ForwardedCredential {
 
     pub(super) fn read(headers: &HeaderMap) -> Option<ForwardedCredential> {
         // The access checks remove `PASSED_ON` unless a member has sent it.
-        let value = rare_headers::find(headers, &HEADER).filter(|_| rare_headers::contains(headers, &PASSED_ON))?;
+        let value = headers.get(HEADER).filter(|_| headers.contains_key(PASSED_ON))?;
         let (fingerprint, expiry) = value.to_str().ok()?.split_once(' ')?;
         Some(ForwardedCredential { fingerprint: fingerprint.parse().ok()?, expires_at: expiry.parse().ok()? })
     }
