@@ -131,8 +131,8 @@ pub(super) async fn import(
         ensure!(file.metadata()?.len() > ATOMIC_FILE_BYTES, "{too_large}; pass --pieces to import them in chunks");
         note(&format!("Importing in chunks, because {too_large}; after an error, the earlier chunks stay"));
     }
-    let statements = statements(Grouping::Single)?;
-    Load::begin(client.clone(), form, from_line, Some(file)).await?.run(statements).await
+    let load = Load::begin(client.clone(), form, from_line, Some(file.try_clone()?)).await?;
+    load.run_grouped(statements(Grouping::Chunked { from_line })?, || statements(Grouping::Single)).await
 }
 
 /// Inserts all rows in one transaction and returns their number; `None` if they do not fit.
@@ -220,6 +220,8 @@ enum Grouping {
     /// Many, so that the script is about as large as the file. The group that starts on the line `except` is written as
     /// single rows.
     Grouped { except: Option<usize> },
+    /// Many, on the same lines as single rows. No statement has rows from both sides of `from_line`.
+    Chunked { from_line: usize },
 }
 
 /// The script, as a stream.
@@ -262,14 +264,20 @@ impl Statements {
         for index in 0..GROUP_ROWS {
             let Some(row) = self.rows.next()? else { break };
             let start = text.len();
-            if index == 0 {
-                is_grouped = matches!(self.grouping, Grouping::Grouped { except } if except != Some(row.line));
-            } else {
+            if index > 0 {
                 text.push(if is_grouped { ',' } else { ';' });
             }
             text.extend((self.line..row.line).map(|_| '\n'));
-            if index == 0 || !is_grouped {
+            if !is_grouped {
                 text.push_str(&self.insert);
+                is_grouped = match self.grouping {
+                    Grouping::Single => false,
+                    Grouping::Grouped { except } => index == 0 && except != Some(row.line),
+                    // A line break in a name moves each statement's rows to later lines.
+                    Grouping::Chunked { from_line } => {
+                        self.line.max(row.line) >= from_line && !self.insert.contains('\n')
+                    }
+                };
             }
             let mut prefix = '(';
             for (cell, column) in row.cells.iter().zip(&self.survey.columns) {

@@ -100,6 +100,8 @@ pub(super) struct Load {
     file: Option<File>,
     bytes_read: u64,
     rows_affected: u64,
+    /// The daemon has rejected a statement, so its chunk has changed nothing.
+    is_rejected: bool,
 }
 
 impl Load {
@@ -119,13 +121,36 @@ impl Load {
             file: file.filter(|_| size.is_some()),
             bytes_read: 0,
             rows_affected: 0,
+            is_rejected: false,
         })
     }
 
     /// Runs a whole text, which must be valid UTF-8.
     pub async fn run<R: Read + Send + 'static>(mut self, input: R) -> anyhow::Result<()> {
+        let ran = self.run_text(input).await;
+        self.finish(ran).await
+    }
+
+    /// Like [`Load::run`], for statements with many rows. If one fails, the load continues with the same rows and lines
+    /// as `single` statements, so that the error names the line of its row.
+    pub async fn run_grouped<R: Read + Send + 'static>(
+        mut self,
+        grouped: R,
+        single: impl FnOnce() -> anyhow::Result<R>,
+    ) -> anyhow::Result<()> {
+        let mut ran = self.run_text(grouped).await;
+        if self.is_rejected
+            && let Ok(single) = single()
+        {
+            self.chunker = Chunker::new(self.next_line);
+            ran = self.run_text(single).await;
+        }
+        self.finish(ran).await
+    }
+
+    async fn run_text<R: Read + Send + 'static>(&mut self, input: R) -> anyhow::Result<()> {
         let (mut input, mut part) = read(input).await?;
-        let ran = loop {
+        loop {
             self.bytes_read += part.len() as u64;
             if part.is_empty() {
                 self.chunker.end();
@@ -139,7 +164,10 @@ impl Load {
                 Ok(read) => read,
                 Err(error) => break Err(anyhow!("{error:#}; {}", self.next_step())),
             };
-        };
+        }
+    }
+
+    async fn finish(mut self, ran: anyhow::Result<()>) -> anyhow::Result<()> {
         self.progress.clear();
         ran?;
         let all = SqlResults::from(vec![SqlResult::exec(self.rows_affected)]);
@@ -152,6 +180,8 @@ impl Load {
         while let Some(chunk) = self.chunker.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
             // The daemon names every line but the first.
             let sent = send(&self.client, &format!("\n{}", chunk.text)).await;
+            self.is_rejected =
+                sent.as_ref().is_err_and(|error| !error.outcome_unknown() && place(&error.to_string()).is_some());
             let results = sent.map_err(|error| self.failed(&error, &chunk))?;
             self.rows_affected += results.results.iter().flatten().map(|result| result.rows_affected).sum::<u64>();
             self.next_line = self.next_line.max(chunk.last_line() + 1);

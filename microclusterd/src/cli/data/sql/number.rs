@@ -151,6 +151,9 @@ fn shortest(real: f64) -> String {
 
 /// Whether the digits of `mantissa` can be recovered from `real`: as its shortest form, or rounded to their number.
 fn has_digits(real: f64, mantissa: &str) -> bool {
+    if real.is_normal() && mantissa.len() <= f64::DIGITS as usize {
+        return true;
+    }
     let written = significant(mantissa);
     // No double has more than 767 significant digits.
     let precision = written.len().clamp(1, 767) - 1;

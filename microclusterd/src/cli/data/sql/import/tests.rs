@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::cli::data::sql::export;
 use crate::cli::data::sql::number::Number;
+use crate::cli::data::sql::script_chunks::Chunker;
 use crate::cli::terminal::output::Format;
 
 #[derive(Parser)]
@@ -60,6 +61,30 @@ fn script(database: &Connection, csv: &[u8], flags: &str) -> anyhow::Result<(Str
     let survey = Survey::of(&file, &options, table)?;
     let notes = survey.notes.join("\n");
     Ok((io::read_to_string(Statements::new(&file, survey, table, Grouping::Grouped { except: None })?)?, notes))
+}
+
+#[test]
+fn chunks_have_many_rows_in_a_statement_and_resume_at_any_line() {
+    let mut file = tempfile::tempfile().unwrap();
+    // Each row has two lines, so that of row `n` is `2 * n + 2`.
+    write!(file, "n,text\n{}", (0..1_200).map(|n| format!("{n},\"a\nb\"\n")).collect::<String>()).unwrap();
+    let table = TargetTable { name: "t", columns: None };
+    let survey = Survey::of(&file, &Csv::default(), table).unwrap();
+    for (from_line, expected_statements, first_row) in [(1, 3, 0), (1_202, 2, 600), (1_203, 2, 601)] {
+        let mut script = Vec::new();
+        let mut statements = Statements::new(&file, survey.clone(), table, Grouping::Chunked { from_line }).unwrap();
+        statements.read_to_end(&mut script).unwrap();
+        let mut chunker = Chunker::new(from_line);
+        chunker.push(&script);
+        chunker.end();
+        let chunk = chunker.next().unwrap().unwrap();
+        assert_eq!((chunk.text.matches("INSERT").count(), chunk.last_line()), (expected_statements, 2_401));
+        let database = Connection::open_in_memory().unwrap();
+        let existing = if from_line > 1 { "CREATE TABLE t (n, text);" } else { "" };
+        database.execute_batch(&format!("{existing}{}", chunk.text)).unwrap();
+        let rows = select(&database, "SELECT min(n), count(*) FROM t");
+        assert_eq!(rows, [[Stored::Integer(first_row), Stored::Integer(1_200 - first_row)]]);
+    }
 }
 
 /// The columns and the rows of `t` after an import, as `a INTEGER, b TEXT: 1 'x' / 2 NULL`, and the notes.
