@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use microcluster_client::sql::statements;
 use rusqlite::Connection;
 
 use super::{Consistency, Database};
 use crate::entry::{Error, Statement};
-use crate::sql::{contains, tokens};
+use crate::sql::{begins_with, contains, tokens};
 use crate::support::internal_handle::Internal;
 
-/// Returns the reason to reject the schema behind a connection, if there is one.
+/// Returns the reason to reject the schema behind a connection, if there is one. A new ordinary table, a view, a
+/// trigger or an index that is not unique must never be a reason.
 pub type SchemaCheck = Arc<dyn Fn(&Connection) -> Option<String> + Send + Sync>;
 
 impl Database {
@@ -40,12 +42,33 @@ impl Internal<Database> {
 
     /// Fails if the schema would violate the condition after these statements.
     pub async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
-        let has = |sql: &str, word| contains(sql, word) && tokens(sql).any(|(_, it)| it.eq_ignore_ascii_case(word));
-        let defines = |part: &Statement| ["CREATE", "DROP", "ALTER"].into_iter().any(|word| has(&part.sql, word));
-        let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
+        let check = self.inner.schema_check.get().filter(|_| parts.iter().any(|part| may_violate(&part.sql)));
         let Some(check) = check.cloned() else { return Ok(()) };
         // Boxed, so that all other requests have a small future and no allocation.
         let violation = Box::pin(self.try_on_schema(parts.to_vec(), move |connection| check(connection))).await?;
         Box::pin(self.reject_if_new(violation.flatten())).await
+    }
+}
+
+/// Whether a text needs the check, which copies the whole schema.
+fn may_violate(text: &str) -> bool {
+    let has = |sql: &str, word| contains(sql, word) && tokens(sql).any(|(_, it)| it.eq_ignore_ascii_case(word));
+    let defines = |sql: &str| ["CREATE", "DROP", "ALTER"].into_iter().any(|word| has(sql, word));
+    let adds =
+        |sql: &str| ["TABLE", "VIEW", "TRIGGER", "INDEX"].into_iter().any(|it| begins_with(sql, &["CREATE", it]));
+    defines(text) && statements(text).any(|statement| defines(statement.text) && !adds(statement.text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_additions_need_no_check() {
+        let trigger = "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; END";
+        assert!(!may_violate(&format!("create table t (a); CREATE INDEX i ON t (a); {trigger}; SELECT 'DROP'")));
+        for sql in ["CREATE UNIQUE INDEX i ON t (-a)", "CREATE VIRTUAL TABLE f USING fts5(a)", "DROP TABLE t"] {
+            assert!(may_violate(&format!("{trigger}; {sql}")), "{sql}");
+        }
     }
 }
