@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::table_sources::TableSources;
 use super::wake_loop::WakeLoop;
 use crate::entry::{Error, Scope};
-use crate::state::execution::authorizer::{SEQUENCES, is_cluster_table};
+use crate::state::execution::authorizer::{CORE_PREFIX, SEQUENCES, is_cluster_table};
 use crate::state::execution::written_tables::Written;
 
 /// The limit of remembered tables. Above it every table counts as written.
@@ -185,8 +185,8 @@ impl Watch {
             // No table has this name, so only a change of the schema wakes the watch.
             tables.push(String::new());
         }
-        // A user's definitions cannot change the cluster's tables. Their watchers would each load the new schema.
-        let follows_schema = scope == Scope::User || !tables.iter().all(|table| is_cluster_table(table));
+        // A user's definitions change no rows of the daemon's tables, whose watchers would each load the schema.
+        let follows_schema = scope == Scope::User || !tables.iter().all(|table| table.starts_with(CORE_PREFIX));
         clock.add(&tables, &written);
         let seen = *applied.borrow();
         let is_own = scope == Scope::Core || tables.iter().all(|it| is_cluster_table(it) || it.starts_with("feed_"));
@@ -339,7 +339,7 @@ mod tests {
     fn a_definition_wakes_all_watches_but_those_of_the_cluster_for_its_own_tables() {
         let (clock, applied) = (Arc::new(TableClock::default()), watch::Sender::new(5));
         let mut watches =
-            [(Scope::User, "core_schema"), (Scope::Core, "t"), (Scope::Core, "core_schema")].map(|(scope, table)| {
+            [(Scope::User, "core_schema"), (Scope::Core, "t"), (Scope::Core, "core_machines")].map(|(scope, table)| {
                 Watch::new(vec![table.into()], scope, clock.clone(), applied.subscribe(), Default::default())
             });
         applied.send_replace(6);
