@@ -45,6 +45,8 @@ pub(super) struct FeedTable {
     /// Conditions that match the rows conflicting with `NEW`, which a `REPLACE` of `NEW` deletes. Rows with the same
     /// key are excluded, because the change to `NEW` already covers them.
     pub conflicts: Vec<String>,
+    /// Some of them belong to a unique index, and not only to the rowid.
+    pub has_unique_conflicts: bool,
     /// An `UPDATE` changes a key or conflicts with another row only if it sets one of these. `None` if a unique index
     /// uses a generated column, which may depend on any other.
     pub identifying_columns: Option<Vec<String>>,
@@ -104,14 +106,16 @@ impl FeedTable {
             }
         }
         let identifying_columns = identifying_columns(&columns, &key, &indexes);
+        let mut has_unique_conflicts = false;
         for index in indexes {
             let is_detectable = index.is_key && key.iter().all(|column| column.is_exact) && index.is_binary();
             if !is_detectable {
                 conflicts.push(index.conflict(&name)?);
+                has_unique_conflicts = true;
             }
         }
         let has_triggers = schema.triggered.contains(&name);
-        Ok(FeedTable { name, columns, key, conflicts, identifying_columns, has_triggers })
+        Ok(FeedTable { name, columns, key, conflicts, has_unique_conflicts, identifying_columns, has_triggers })
     }
 }
 

@@ -208,23 +208,39 @@ fn an_update_reports_the_rows_that_it_replaces() {
 }
 
 #[test]
-fn an_update_of_other_columns_costs_no_more_with_unique_keys() {
+fn unique_keys_cost_little_unless_rows_can_be_replaced() {
+    // The additional steps of an insert and an update, compared with a table without a feed.
     let steps = |schema: &str| {
-        let db = followed(&format!("CREATE TABLE t {schema}"));
+        let (schema, plain) = (format!("CREATE TABLE t {schema}"), Connection::open_in_memory().unwrap());
+        plain.execute_batch(&schema).unwrap();
+        let fed = followed(&schema);
         let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100)
                     INSERT INTO t SELECT i, i, i FROM n";
-        db.execute_batch(fill).unwrap();
-        let mut update = db.prepare("UPDATE t SET c = 0").unwrap();
-        assert_eq!((update.execute([]).unwrap(), changes(&db, 100).len()), (100, 100));
-        update.get_status(StatementStatus::VmStep)
+        [fill, "UPDATE t SET c = 0"].map(|sql| {
+            let [fed, plain] = [&fed, &plain].map(|db| {
+                let mut statement = db.prepare(sql).unwrap();
+                assert_eq!(statement.execute([]).unwrap(), 100);
+                statement.get_status(StatementStatus::VmStep)
+            });
+            fed - plain
+        })
     };
-    let plain = steps("(a INTEGER PRIMARY KEY, b TEXT, c)");
+    let [plain_insert, plain_update] = steps("(a INTEGER PRIMARY KEY, b TEXT, c)");
     for schema in [
         "(a TEXT PRIMARY KEY, b TEXT UNIQUE, c)",
         "(a TEXT PRIMARY KEY, b TEXT, c); CREATE UNIQUE INDEX i ON t (b) WHERE a > ''",
     ] {
-        assert!(steps(schema) < plain * 3 / 2, "{schema}: {} instead of {plain} steps", steps(schema));
+        let [insert, update] = steps(schema);
+        assert!(insert < plain_insert * 5 / 2, "{schema}: {insert} instead of {plain_insert} steps");
+        assert!(update < plain_update * 3 / 2, "{schema}: {update} instead of {plain_update} steps");
     }
+}
+
+#[test]
+fn an_upsert_leaves_no_note() {
+    let db = followed("CREATE TABLE t (a INTEGER PRIMARY KEY, b UNIQUE, c)");
+    db.execute_batch("INSERT INTO t (b) VALUES (1), (1) ON CONFLICT DO UPDATE SET c = 2").unwrap();
+    assert_eq!(db.query_one("SELECT count(*) FROM \"feed_f:replaced\"", [], |row| row.get(0)), Ok(0));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The triggers that record a table's changes. They are ordinary SQL, so every member applies them identically.
 //!
 //! SQLite fires no delete trigger for a row that a `REPLACE` removes. A BEFORE trigger therefore notes the rows that
-//! conflict with the new one, and the AFTER trigger reports those that no longer exist. An `UPDATE` runs these
-//! triggers only if it sets a column that identifies rows.
+//! conflict with the new one, and the AFTER trigger reports those that no longer exist. An `INSERT` runs these
+//! triggers only after a conflict, and an `UPDATE` only if it sets a column that identifies rows.
 
 use super::table::{FeedColumn, FeedTable, literal};
 use crate::db::{Level, identifier};
@@ -18,7 +18,7 @@ const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 /// The form of the triggers. A later release that writes other triggers adds a higher number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// Only for 0.2.0: every `UPDATE` looks for replaced rows. That release maintains no other form.
+    /// Only for 0.2.0: every write looks for replaced rows. That release maintains no other form.
     Combined = 1,
     Split = 2,
 }
@@ -55,60 +55,36 @@ impl Names {
     /// All triggers of a table, in the order of their creation. `stamp` is a comment in each.
     pub fn triggers(&self, table: &FeedTable, form: Form, stamp: &str) -> Vec<Trigger> {
         let writer = Writer { names: self, table, form };
-        let rekeying = match table.identifying_columns.as_ref().filter(|_| form == Form::Split) {
-            Some(columns) => format!("UPDATE OF {}", list(columns.iter().map(|column| identifier(column)))),
-            None => "UPDATE".to_owned(),
+        let parts = match form {
+            Form::Combined => writer.combined(),
+            Form::Split => writer.split(),
         };
-        let notes_rows = !table.conflicts.is_empty();
-        let (old, new) = (writer.key("OLD"), writer.key("NEW"));
-        let mut triggers = Vec::new();
-        let mut trigger = |event: &str, when: &str, statements: Vec<String>| {
-            let name = format!("{}{}:{event}", self.prefix, table.name);
+        let trigger = |Part { name, event, condition, statements }| {
+            let name = format!("{}{}:{name}", self.prefix, table.name);
             let sql = format!(
-                "CREATE TRIGGER {} {when} ON {} BEGIN {stamp}\n{};\nEND",
+                "CREATE TRIGGER {} {event} ON {}{} BEGIN {stamp}\n{};\nEND",
                 identifier(&name),
                 identifier(&table.name),
+                condition.map(|condition| format!(" WHEN {condition}")).unwrap_or_default(),
                 statements.join(";\n")
             );
-            triggers.push(Trigger { name, sql });
+            Trigger { name, sql }
         };
-        if notes_rows {
-            trigger("before insert", "BEFORE INSERT", writer.note());
-            let statements = writer.load_new_row().into_iter().chain(writer.note()).collect();
-            trigger("before update", &format!("BEFORE {rekeying}"), statements);
-        }
-        let mut inserted = Vec::new();
-        let mut updated = Vec::new();
-        let mut deleted = Vec::new();
-        if notes_rows {
-            inserted.push(writer.forget(&new));
-            inserted.extend(writer.report_replaced());
-            updated.push(writer.forget(&format!("{old}, {new}")));
-            updated.extend(writer.report_replaced());
-            deleted.push(writer.forget(&old));
-        }
-        inserted.push(writer.put());
-        updated.push(format!("{} WHERE {old} IS NOT {new}", writer.delete(&old)));
-        if form == Form::Combined {
-            updated.push(writer.put());
-        }
-        if notes_rows && table.has_triggers {
-            // Such a trigger may have written this row after the trigger above looked for rows in the way.
-            inserted.push(writer.note_row("NEW"));
-            updated.push(writer.note_row("NEW"));
-        }
-        deleted.push(writer.delete(&old));
-        trigger("insert", "AFTER INSERT", inserted);
-        match form {
-            Form::Combined => trigger("update", "AFTER UPDATE", updated),
-            Form::Split => {
-                trigger("update", "AFTER UPDATE", vec![writer.put()]);
-                // SQLite fires the newest trigger first, so the deletions precede the put.
-                trigger("rekey", &format!("AFTER {rekeying}"), updated);
-            }
-        }
-        trigger("delete", "AFTER DELETE", deleted);
-        triggers
+        parts.into_iter().filter(|part| !part.statements.is_empty()).map(trigger).collect()
+    }
+}
+
+/// What distinguishes the triggers of a table. One without statements is not created.
+struct Part {
+    name: &'static str,
+    event: String,
+    condition: Option<String>,
+    statements: Vec<String>,
+}
+
+impl Part {
+    fn new(name: &'static str, event: &str, statements: &[Vec<String>]) -> Part {
+        Part { name, event: event.to_owned(), condition: None, statements: statements.concat() }
     }
 }
 
@@ -119,6 +95,71 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// SQLite fires the newest trigger first, so the deletions precede the put.
+    fn split(&self) -> Vec<Part> {
+        let (notes, table) = (identifier(&self.names.notes), identifier(&self.table.name));
+        let update = match &self.table.identifying_columns {
+            Some(columns) => format!("UPDATE OF {}", list(columns.iter().map(|column| identifier(column)))),
+            None => "UPDATE".to_owned(),
+        };
+        let has_notes = format!("EXISTS (SELECT 1 FROM {notes} WHERE table_name = {})", literal(&self.table.name));
+        let conflicts = self.table.conflicts.iter();
+        let conflicts: String = conflicts.map(|it| format!(" OR EXISTS (SELECT 1 FROM {table} WHERE {it})")).collect();
+        // An upsert has noted the row that it updates. Each such note would slow down all later writes.
+        let settles = self.table.has_unique_conflicts && !self.table.has_triggers;
+        let settled = Vec::from_iter(settles.then(|| self.forget(&self.key("NEW"))));
+        let before_insert = Part::new("before insert", "BEFORE INSERT", &[self.note()]);
+        let replace = Part::new("replace", "AFTER INSERT", &[self.replaced(&self.key("NEW"))]);
+        vec![
+            Part { condition: Some(format!("{has_notes}{conflicts}")), ..before_insert },
+            Part::new("before update", &format!("BEFORE {update}"), &[self.load_new_row(), self.note()]),
+            Part::new("insert", "AFTER INSERT", &[vec![self.put()], self.note_written()]),
+            Part { condition: Some(has_notes), ..replace },
+            Part::new("update", "AFTER UPDATE", &[settled, vec![self.put()]]),
+            Part::new("rekey", &format!("AFTER {update}"), &[self.rekeyed(), self.note_written()]),
+            Part::new("delete", "AFTER DELETE", &[self.deleted()]),
+        ]
+    }
+
+    /// Only for 0.2.0: the exact text of its triggers.
+    fn combined(&self) -> Vec<Part> {
+        let put = [vec![self.put()], self.note_written()].concat();
+        vec![
+            Part::new("before insert", "BEFORE INSERT", &[self.note()]),
+            Part::new("before update", "BEFORE UPDATE", &[self.note()]),
+            Part::new("insert", "AFTER INSERT", &[self.replaced(&self.key("NEW")), put.clone()]),
+            Part::new("update", "AFTER UPDATE", &[self.rekeyed(), put]),
+            Part::new("delete", "AFTER DELETE", &[self.deleted()]),
+        ]
+    }
+
+    fn has_notes(&self) -> bool {
+        !self.table.conflicts.is_empty()
+    }
+
+    /// Reports the rows that a write of the rows with these keys has replaced.
+    fn replaced(&self, keys: &str) -> Vec<String> {
+        if self.has_notes() { [vec![self.forget(keys)], self.report_replaced()].concat() } else { Vec::new() }
+    }
+
+    /// Reports the rows that an update has replaced, and the row's earlier key.
+    fn rekeyed(&self) -> Vec<String> {
+        let (old, new) = (self.key("OLD"), self.key("NEW"));
+        let mut statements = self.replaced(&format!("{old}, {new}"));
+        statements.push(format!("{} WHERE {old} IS NOT {new}", self.delete(&old)));
+        statements
+    }
+
+    fn deleted(&self) -> Vec<String> {
+        let old = self.key("OLD");
+        self.has_notes().then(|| self.forget(&old)).into_iter().chain([self.delete(&old)]).collect()
+    }
+
+    /// A trigger of the application may have written this row after an outer write has noted the rows in its way.
+    fn note_written(&self) -> Vec<String> {
+        Vec::from_iter((self.has_notes() && self.table.has_triggers).then(|| self.note_row("NEW")))
+    }
+
     fn put(&self) -> String {
         format!(
             "INSERT INTO {} (at, kind, table_name, key, row) SELECT {NOW}, 'put', {}, {}, {}",
@@ -139,14 +180,16 @@ impl Writer<'_> {
 
     /// SQLite computes the generated columns of a `BEFORE UPDATE` trigger as if each unchanged column that no trigger
     /// names were NULL.
-    fn load_new_row(&self) -> Option<String> {
+    fn load_new_row(&self) -> Vec<String> {
         let columns = self.table.columns.iter().map(|column| format!("NEW.{}", identifier(&column.name)));
-        let is_needed = self.form == Form::Split && self.table.identifying_columns.is_none();
-        is_needed.then(|| format!("SELECT {}", list(columns)))
+        Vec::from_iter(self.table.identifying_columns.is_none().then(|| format!("SELECT {}", list(columns))))
     }
 
     /// Notes the rows in the way of `NEW`, after those of the writes before it were reported.
     fn note(&self) -> Vec<String> {
+        if !self.has_notes() {
+            return Vec::new();
+        }
         let (notes, table) = (identifier(&self.names.notes), identifier(&self.table.name));
         let mut statements = self.report_replaced();
         statements.push(format!("DELETE FROM {notes} WHERE rowid <= (SELECT max(rowid) FROM {notes}) - {NOTES_MAX}"));
