@@ -154,6 +154,7 @@ async fn a_database_is_open_until_it_is_shut_down() {
         unless: "false",
         first: "",
         finally: "",
+        is_repeated: false,
     };
     assert!(db.internal().upgrade(upgrade).await.unwrap());
     assert_eq!(db.schema_version().await.unwrap(), 2);

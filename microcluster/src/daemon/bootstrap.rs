@@ -175,7 +175,7 @@ impl CoreShared {
         let import = self.state.components().optional.import.as_ref().filter(|_| restore.is_none());
         match import {
             Some(_) => node.upgrades.prepare_import().await?,
-            None => node.upgrades.apply_first_migrations().await?,
+            None => node.upgrades.apply_first_migrations(restore.is_some()).await?,
         }
         self.first_entries(&node, me, request).await?;
         if let Some(names) = ca_names.clone() {

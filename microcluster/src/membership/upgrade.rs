@@ -412,15 +412,19 @@ impl Upgrades {
         self.upgraded.notify_one();
     }
 
-    /// Applies the schema updates of a new cluster.
-    pub async fn apply_first_migrations(&self) -> Result<(), db::Error> {
+    /// Applies the schema updates of a new cluster. Before a restore, they repeat those of the file's cluster.
+    pub async fn apply_first_migrations(&self, is_repeated: bool) -> Result<(), db::Error> {
         let to = self.local.versions.level();
         let finally = &MigrationRecord::default().additions(&self.migration_lists, &to).unwrap_or_default();
         let updates = self.updates(Level { internal: to.internal, ..Level::default() }, to);
-        self.system_db.internal().upgrade(Upgrade { finally, ..updates }).await.map_err(|error| match error {
-            // Unlike a handler's client, the operator may see the reason.
-            db::Error::Sql { message } | db::Error::Refused { message } => db::Error::other(Error::internal(message)),
-            other => other,
+        self.system_db.internal().upgrade(Upgrade { finally, is_repeated, ..updates }).await.map_err(|error| {
+            match error {
+                // Unlike a handler's client, the operator may see the reason.
+                db::Error::Sql { message } | db::Error::Refused { message } => {
+                    db::Error::other(Error::internal(message))
+                }
+                other => other,
+            }
         })?;
         self.create_feeds().await?;
         self.refresh().await.map(|_| ())
@@ -457,7 +461,7 @@ impl Upgrades {
     /// The updates of this member between two levels.
     fn updates(&self, from: Level, to: Level) -> Upgrade<'_> {
         let (external, modules) = (&self.external_schema, &self.module_schemas);
-        Upgrade { from, to, internal: INTERNAL, external, modules, unless: "false", first: "", finally: "" }
+        Upgrade { internal: INTERNAL, external, ..Upgrade::new(from, to, modules) }
     }
 
     async fn view(&self) -> Result<VersionView, db::Error> {

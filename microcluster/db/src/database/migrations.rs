@@ -4,6 +4,7 @@
 mod child_rows;
 mod errors;
 pub(super) mod journal;
+mod kept_triggers;
 mod rewrites;
 pub(super) mod time_zones;
 
@@ -206,6 +207,9 @@ pub struct Upgrade<'a> {
     pub first: &'a str,
     /// SQL that runs after the migrations.
     pub finally: &'a str,
+    /// The migrations run for a restore, and are not new. They may change the cluster's tables, as earlier versions
+    /// allowed.
+    pub is_repeated: bool,
 }
 
 /// The level of the cluster in a transaction.
@@ -316,7 +320,13 @@ impl Internal<Database> {
     }
 }
 
-impl Upgrade<'_> {
+impl<'a> Upgrade<'a> {
+    /// An unconditional upgrade that has only the migrations of these modules.
+    pub fn new(from: Level, to: Level, modules: &'a ModuleSchemas) -> Upgrade<'a> {
+        let (unless, first, finally) = ("false", "", "");
+        Upgrade { from, to, internal: &[], external: &[], modules, unless, first, finally, is_repeated: false }
+    }
+
     /// The lists of the application and its modules that get a higher version: each with its current version, and its
     /// named migrations up to the new one.
     fn lists(&self) -> Vec<(u64, Vec<SchemaUpdate>)> {
@@ -342,7 +352,10 @@ impl Upgrade<'_> {
         let internal = self.internal.get(index(self.from.internal)..index(self.to.internal)).unwrap_or_default();
         let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
         let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
-        let [start, end] = APPLICATION_MARKERS.map(|sql| (!pending.is_empty()).then(|| SchemaUpdate::sql(sql)));
+        let [start, end] = match self.is_repeated {
+            true => [kept_triggers::removal(&pending), None],
+            false => APPLICATION_MARKERS.map(|sql| (!pending.is_empty()).then(|| SchemaUpdate::sql(sql))),
+        };
         let pending = child_rows::enforce(confine(time_zones::admit_removed(pending))).into_iter().flat_map(|step| {
             let sequel = step.sequel.clone().map(SchemaUpdate::sql);
             std::iter::once(step).chain(sequel)
@@ -450,16 +463,7 @@ mod tests {
     fn run(db: &Connection, from: Level, to: Level, unless: &str) -> rusqlite::Result<()> {
         let external = ["CREATE TABLE b (x);", "INSERT INTO b VALUES (1)"].map(SchemaUpdate::from);
         let modules = ModuleSchemas::from([("m".to_owned(), vec!["CREATE TABLE c (x)".into(), "DROP TABLE c".into()])]);
-        let upgrade = Upgrade {
-            from,
-            to,
-            internal: &INTERNAL,
-            external: &external,
-            modules: &modules,
-            unless,
-            first: "",
-            finally: "",
-        };
+        let upgrade = Upgrade { internal: &INTERNAL, external: &external, unless, ..Upgrade::new(from, to, &modules) };
         let updates = upgrade.around(pending(db, &upgrade.lists())?);
         let texts: Vec<&str> = updates.iter().map(|update| update.internal().text().unwrap()).collect();
         // As on the writer thread: all or nothing.
@@ -505,12 +509,11 @@ mod tests {
     async fn knows_the_version_of_the_clusters_own_tables() {
         let cluster = crate::harness::Cluster::new(1).await;
         let db = cluster.db(1);
-        assert!(db.internal().has_version(Level::EXACT_GUARDS) && !db.internal().has_version(Level::SAFE_DEFAULTS + 1));
+        assert!(db.internal().has_version(Level::EXACT_GUARDS) && !db.internal().has_version(Level::EXACT_GUARDS + 1));
         let from = db.read(Consistency::Local, level).await.unwrap();
         let to = Level { internal: Level::EXACT_GUARDS + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
-        let upgrade =
-            Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
+        let upgrade = Upgrade::new(from, to, modules);
         assert!(db.internal().upgrade(upgrade).await.unwrap());
         assert!(db.internal().has_version(Level::EXACT_GUARDS + 1));
     }
@@ -523,7 +526,7 @@ mod tests {
             let from = db.read(Consistency::Linearizable, level).await.unwrap();
             let to = Level { extensions: from.extensions + 1, ..from.clone() };
             let finally = "CREATE TABLE once (a)";
-            let due = Upgrade { from, to, internal: &[], external: &[], modules, unless: "NULL", first: "", finally };
+            let due = Upgrade { unless: "NULL", finally, ..Upgrade::new(from, to, modules) };
             assert!(!db.internal().upgrade(Upgrade { unless: "true", ..due.clone() }).await.unwrap());
             assert!(db.internal().upgrade(due.clone()).await.unwrap());
             assert!(!db.internal().upgrade(due).await.unwrap(), "the cluster has left that level");
@@ -541,16 +544,7 @@ mod tests {
         let modules = &ModuleSchemas::new();
         let upgrade = |to| {
             let from = from.clone();
-            db.internal().upgrade(Upgrade {
-                from,
-                to,
-                internal: &[],
-                external: &[],
-                modules,
-                unless: "false",
-                first: "",
-                finally,
-            })
+            db.internal().upgrade(Upgrade { finally, ..Upgrade::new(from, to, modules) })
         };
         let migration = upgrade(Level { external: 1, ..from.clone() }).await;
         assert!(matches!(migration, Err(Error::TooLong { .. })), "{migration:?}");

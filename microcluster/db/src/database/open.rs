@@ -200,9 +200,7 @@ impl Internal<Database> {
         let internal = &self.inner.internal_schema;
         let to = Level { internal: internal.len() as u64, ..Level::default() };
         let (from, modules) = (Level::default(), &ModuleSchemas::new());
-        self.upgrade(Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" })
-            .await
-            .map(drop)
+        self.upgrade(Upgrade { internal, ..Upgrade::new(from, to, modules) }).await.map(drop)
     }
 
     /// The supervisor that the database was opened with.

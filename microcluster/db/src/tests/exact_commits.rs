@@ -49,7 +49,7 @@ fn random_values_become_secret_with_the_level_and_old_entries_replay() {
         let (to, mut internal) = (Level { internal: Level::SECURE_RANDOM, ..from.clone() }, vec![""; 18]);
         internal.push("CREATE TABLE core_cluster_later(a)");
         let (internal, modules) = (&internal, &ModuleSchemas::new());
-        let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
+        let upgrade = Upgrade { internal, ..Upgrade::new(from, to, modules) };
         db.internal().upgrade(upgrade).await.unwrap();
         assert_eq!(predictable().await, [false; 2]);
         cluster.start(2).await;

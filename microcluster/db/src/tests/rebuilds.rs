@@ -36,7 +36,7 @@ async fn migrate(db: &Database, added: impl IntoIterator<Item = SchemaUpdate>) -
     let from = db.read(Consistency::Linearizable, level).await?;
     let external: &Vec<_> = &(0..from.external).map(|_| "".into()).chain(added).collect();
     let (to, modules) = (Level { external: external.len() as u64, ..from.clone() }, &ModuleSchemas::new());
-    let upgrade = Upgrade { from, to, internal: &[], external, modules, unless: "false", first: "", finally: "" };
+    let upgrade = Upgrade { external, ..Upgrade::new(from, to, modules) };
     assert!(db.internal().upgrade(upgrade).await?);
     Ok(number(db, "SELECT count(p) FROM c").await)
 }

@@ -46,7 +46,7 @@ async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
         let from = db.read(Consistency::Local, level).await.unwrap();
         let (to, modules) = (Level { internal: Level::FLOOR, ..from.clone() }, &ModuleSchemas::new());
         let internal = &[crate::state::KEY_PROBE_TABLE; Level::FLOOR as usize];
-        let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
+        let upgrade = Upgrade { internal, ..Upgrade::new(from, to, modules) };
         assert!(db.internal().upgrade(upgrade).await.unwrap());
         join_all(tasks).await.into_iter().for_each(Result::unwrap);
         script(&db, "SAVEPOINT s; UPDATE c SET n = n + 1; RELEASE s").await.unwrap();

@@ -8,7 +8,7 @@ use rusqlite::Connection;
 
 use super::schema;
 use crate::config::{RoleCounts, RoleFlags};
-use crate::db::{self, Transaction};
+use crate::db::{self, Level, Statement, Transaction};
 
 pub const NAME: &str = "name";
 pub const VOTERS: &str = "voters";
@@ -17,6 +17,7 @@ pub const UPGRADE_WITHOUT_AFTER: &str = "upgrade_without_after_seconds";
 /// Identifies the cluster in its backups.
 pub const BACKUP_ID: &str = "backup_id";
 pub const LEADER_DOMAIN: &str = "leader_domain";
+const MIGRATIONS_HAD: &str = "migrations_before_restore";
 const INSERT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) ON CONFLICT (name) DO NOTHING";
 pub const DELETE: &str = "DELETE FROM core_cluster_settings WHERE name = ?1";
 pub const PUT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) \
@@ -61,6 +62,18 @@ pub fn all(db: &Connection) -> rusqlite::Result<Option<BTreeMap<String, String>>
     let mut statement = db.prepare_cached(SELECT)?;
     let rows = statement.query_map((), |row| Ok((row.get(0)?, row.get(1)?)))?;
     rows.collect::<rusqlite::Result<_>>().map(Some)
+}
+
+/// The statement by which a restore records how many migrations the cluster has had, at least those of this level.
+pub fn note_migrations_had(cluster: &Level) -> Statement {
+    let sql = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) \
+               ON CONFLICT (name) DO UPDATE SET value = max(CAST(value AS INTEGER), ?2)";
+    Statement::new(sql).bind(MIGRATIONS_HAD).bind(cluster.updates().cast_signed())
+}
+
+/// The most migrations of the application and its modules that the cluster has had before any restore.
+pub fn migrations_had(db: &Connection) -> rusqlite::Result<u64> {
+    Ok(all(db)?.and_then(|rows| rows.get(MIGRATIONS_HAD)?.parse().ok()).unwrap_or(0))
 }
 
 /// How long a member must be unresponsive before an upgrade skips it; `None` if the upgrade waits.

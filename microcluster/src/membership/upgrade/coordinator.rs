@@ -14,8 +14,8 @@ use crate::db::{
     self, AsInternal, Consistency, HeldTable, Level, NodeId, RestoreEpoch, Upgrade, Watch, level, level_in,
 };
 use crate::membership::observation::fan_out;
-use crate::membership::tables::members;
 use crate::membership::tables::migrations::{self, MigrationRecord};
+use crate::membership::tables::{members, settings};
 use crate::supervisor::Task;
 
 /// The table with the versions of the cluster.
@@ -267,7 +267,9 @@ impl Coordinator {
         let finally = check.record.additions(lists, &to).map_or_else(String::new, |record| record + ";\n") + &finally;
         upgrades.forget_absent_declarations(&view).await?;
         let unless = members::any_behind(&to, view.absent.keys().copied());
-        let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
+        let is_repeated = to.updates() <= upgrades.system_db.read(Consistency::Local, settings::migrations_had).await?;
+        let updates = upgrades.updates(from.clone(), to.clone());
+        let upgrade = Upgrade { unless: &unless, finally: &finally, is_repeated, ..updates };
         match upgrades.upgrade_with_jumps(upgrade).await {
             Ok(is_applied) => {
                 self.postponed = None;

@@ -43,7 +43,7 @@ use crate::db::{
 use crate::error::{Chain, Error};
 use crate::membership::tables::migrations::MigrationRecord;
 use crate::membership::tables::pending_jumps::PendingJump;
-use crate::membership::tables::{machines, schema, skipped_writes};
+use crate::membership::tables::{machines, schema, settings, skipped_writes};
 use crate::modules::jobs::last_successes;
 use crate::node::Node;
 use crate::repair::storage_probe::storage_fault;
@@ -356,6 +356,8 @@ async fn replace_tables(
         true => node.upgrades.restorable_level().await?,
         false => node.system_db.read(Consistency::Local, level).await?,
     };
+    // The migrations that follow an import are new.
+    then.extend((!node.upgrades.awaits_import()).then(|| settings::note_migrations_had(&cluster)));
     let accepted_changes = versioning.accepted_changes.clone();
     let (accepts_repeats, is_rollback) = (versioning.accepts_repeated_numbers, versioning.is_rollback);
     // A new cluster has revoked nothing.

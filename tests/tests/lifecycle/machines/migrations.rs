@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use microcluster::testing::{Cluster, eventually};
-use microcluster::{InitConfig, MACHINES_TABLE, SchemaUpdate};
+use microcluster::{Builder, InitConfig, MACHINES_TABLE, SchemaUpdate};
 use microcluster_db::internal::AsInternal;
 
 use super::{STATES, backup, bootstrap_from, execute, texts};
-use crate::lifecycle::journal::remove;
+use crate::lifecycle::journal::{remove, status_shows};
 
 const DISKS: &str = "CREATE TABLE disks (member TEXT)";
 const TRIGGER: &str =
@@ -64,4 +64,43 @@ async fn a_cluster_with_an_old_trigger_opens_restores_and_converts() {
     let mut new = Cluster::start(0, move |builder| builder.schema(schema)).await;
     bootstrap_from(new.add_uninitialised().await, &file).await;
     assert_eq!(texts(new.member(0), owners).await, "n1=n1 n2= n3=");
+}
+
+/// The application is unchanged, and its released second migration is one that no new cluster accepts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_repeats_a_released_migration_that_changes_the_tables_of_the_cluster() {
+    let old = Cluster::start(1, |builder| builder.schema([DISKS])).await;
+    execute(old.member(0), "INSERT INTO disks VALUES ('n1'), ('n2')").await;
+    let older = backup(old.member(0)).await;
+    let released = format!("{TRIGGER}; UPDATE core_cluster_members SET labels = labels");
+    let describe = move |builder: Builder| builder.schema([DISKS, released.as_str()]);
+    let mut first = Cluster::start(0, describe.clone()).await;
+    bootstrap_from(first.add_uninitialised().await, &older).await;
+    let newer = backup(first.member(0)).await;
+
+    let mut cluster = Cluster::start(0, describe).await;
+    bootstrap_from(cluster.add_uninitialised().await, &newer).await;
+    cluster.add().await;
+    for (file, is_upgrading) in [(&older, true), (&newer, false), (&older, true)] {
+        let report = cluster.member(1).client().restore(Cursor::new(file.clone()), false).await.unwrap();
+        let has_failed = report.warnings.iter().any(|warning| warning.contains("migration"));
+        assert!(report.is_upgrading == is_upgrading && !has_failed, "{report:?}");
+    }
+    remove(cluster.member(0), cluster.member(1), false).await;
+    assert_eq!(texts(cluster.member(0), "SELECT member FROM disks").await, "n1", "the trigger has run");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_that_is_new_after_a_restore_is_still_rejected() {
+    let is_upgraded = Arc::new(AtomicBool::new(false));
+    let installed = is_upgraded.clone();
+    let schema = move || [DISKS].into_iter().chain(installed.load(Ordering::Relaxed).then_some(TRIGGER));
+    let mut cluster = Cluster::start(1, move |builder| builder.schema(schema()).serves_schema_since(1)).await;
+    let file = backup(cluster.member(0)).await;
+    cluster.member(0).client().restore(Cursor::new(file), false).await.unwrap();
+    is_upgraded.store(true, Ordering::Relaxed);
+    cluster.member_mut(0).stop().await;
+    cluster.member_mut(0).start().await;
+    status_shows(cluster.member(0).dir(), "core_cluster_members").await;
+    assert_eq!(texts(cluster.member(0), "SELECT name FROM sqlite_schema WHERE name = 'forget'").await, "");
 }

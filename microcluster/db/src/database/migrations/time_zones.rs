@@ -94,7 +94,7 @@ fn is_removed(definition: &str, later: &[&str]) -> bool {
 }
 
 /// The table of a definition, and its name if it is a trigger.
-fn defined(definition: &str) -> Option<(String, Option<String>)> {
+pub(super) fn defined(definition: &str) -> Option<(String, Option<String>)> {
     let all = statement_tokens(definition);
     let start = all.get(2..)?;
     let (name, rest) = object_name(after(start, &["IF", "NOT", "EXISTS"]).unwrap_or(start))?;

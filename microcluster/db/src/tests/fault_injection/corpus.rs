@@ -170,6 +170,6 @@ const UNDO_MIGRATION: &str = "DROP TABLE added; UPDATE core_schema SET version =
 async fn migrate(db: &Database, update: SchemaUpdate) -> Result<String, Error> {
     let from = db.read(Consistency::Linearizable, level).await?;
     let (to, external, modules) = (Level { external: 1, ..from.clone() }, &[update], &ModuleSchemas::new());
-    let upgrade = Upgrade { from, to, internal: &[], external, modules, unless: "false", first: "", finally: "" };
+    let upgrade = Upgrade { external, ..Upgrade::new(from, to, modules) };
     Ok(db.internal().upgrade(upgrade).await?.to_string())
 }
