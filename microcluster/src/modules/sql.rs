@@ -205,7 +205,7 @@ async fn statements_run(
 ) -> Result<Response> {
     let consistency = asked.consistency.unwrap_or_default();
     // A request without an effect can start again, on the leader or as a stream.
-    let body = Some(body).filter(|_| asked.has_only_queries());
+    let body = asked.has_only_queries().then_some(body);
     let read = match body.clone().filter(|_| consistency == Consistency::Linearizable) {
         Some(body) => MovableRead::new(head, body, &mut database),
         None => MovableRead::default(),

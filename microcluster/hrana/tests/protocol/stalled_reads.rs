@@ -11,7 +11,8 @@ use super::{Driver, execute, patient, scalar, start, token};
 
 const READ: &str = "SELECT value FROM items";
 
-/// A cluster in which one follower still has the old value, until the hold is dropped.
+/// A cluster in which one follower still has the old value, until the hold is dropped. Bind the hold after the cluster,
+/// so that a failed test drops it first.
 struct Stalled {
     hold: Box<dyn Send>,
     cluster: Cluster,
@@ -45,7 +46,7 @@ fn value(results: SqlResults) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_serves_the_reads_that_are_not_bound_to_the_follower() {
-    let Stalled { hold, cluster, follower, driver, .. } = Stalled::start().await;
+    let Stalled { cluster, follower, driver, hold, .. } = Stalled::start().await;
     let (member, request) = (cluster.member(follower), SqlRequest::new(READ));
     let on_follower = driver.0.on_member(member.name().clone());
     // It may fail with 503, because a held writer looks like a hung disk.
@@ -76,7 +77,7 @@ async fn the_leader_serves_the_reads_that_are_not_bound_to_the_follower() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_has_missed_a_revocation_returns_no_newer_row() {
-    let Stalled { hold, cluster, leader, driver, .. } = Stalled::start().await;
+    let Stalled { cluster, leader, driver, hold, .. } = Stalled::start().await;
     cluster.member(leader).client().remove_user(&"ann".parse().unwrap()).await.unwrap();
     assert_eq!(driver.0.sql(&SqlRequest::new(READ)).await.unwrap_err().code(), Some(401));
     assert_eq!(driver.run(&Value::Null, &[READ]).await["status"], 401);

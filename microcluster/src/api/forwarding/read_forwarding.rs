@@ -33,6 +33,10 @@ pub enum Served<T> {
     ByLeader(Response),
 }
 
+/// In the extensions of the leader's response. If that is a rejection, the leader has confirmed it on the newest state.
+#[derive(Clone, Copy)]
+pub(in crate::api) struct FromLeader;
+
 #[cfg_attr(not(feature = "internal"), allow(unreachable_pub))]
 impl MovableRead {
     /// For a request without any effect, whose reads use `database`. The default value stays on this member.
@@ -50,7 +54,8 @@ impl MovableRead {
                 output = local.as_mut() => return Served::Here(output),
                 () = stall.notified() => {}
             }
-            if let Some(response) = Box::pin(forward(*request)).await {
+            if let Some(mut response) = Box::pin(forward(*request)).await {
+                response.extensions_mut().insert(FromLeader);
                 return Served::ByLeader(response);
             }
         }

@@ -9,6 +9,7 @@ use http::StatusCode;
 use super::exchange::Call;
 use crate::api::auth::revocation::Revocation;
 use crate::api::caller::is_forwarded;
+use crate::api::forwarding::read_forwarding::FromLeader;
 use crate::api::limits::body_limits;
 use crate::api::route::{Confirmation, Visibility};
 use crate::api::streams::file_ranges::RangeRequest;
@@ -42,7 +43,9 @@ pub(super) async fn run(Call { route, state, mut request, revocation }: Call) ->
         None => expiry.explain(response),
     };
 
-    if let Some(access) = access.filter(|_| response.status() == StatusCode::FORBIDDEN) {
+    let may_be_stale =
+        response.status() == StatusCode::FORBIDDEN && response.extensions().get::<FromLeader>().is_none();
+    if let Some(access) = access.filter(|_| may_be_stale) {
         Box::pin(access.confirm_rejection()).await?;
     }
     if let Some(check) = access.filter(|_| may_use_cache).and_then(Revocation::check) {
