@@ -149,7 +149,7 @@ fn a_last_resort_waits_longer_only_if_running_voters_hand_the_leadership_back() 
             until("it could lead", async || leader.internal().check_successor(3).await.is_ok()).await;
             assert_eq!(leader.internal().make_leader(3).await.unwrap(), 3);
             let since = tokio::time::Instant::now();
-            until("it hands over", async || cluster.db(3).status().leader.is_some_and(|id| id != 3)).await;
+            until("it stops leading", async || cluster.db(3).status().leader.is_some_and(|id| id != 3)).await;
             since.elapsed().as_secs()
         };
         for _ in 0..4 {
