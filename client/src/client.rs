@@ -67,7 +67,7 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The default timeout of calls that run the application's hooks: bootstrap, join, member removal and
 /// configuration changes. For a join, a verification, a repair or a backup, it counts from the cluster's last
 /// [progress](Client::progress).
-pub const TIMEOUT_INIT: Duration = Duration::from_secs(600);
+pub const TIMEOUT_INIT: Duration = Duration::from_mins(10);
 /// The `User-Agent` that marks a request as a notification. The receiver does not forward such a request.
 pub const NOTIFICATION_USER_AGENT: &str = "microcluster-notifier";
 /// The header of a 404 that has the path for which the daemon has no route.

@@ -19,7 +19,7 @@ use crate::state_files;
 use crate::tasks::blocking;
 
 /// How long a member may take to forget its cluster. It finishes the requests of its clients first.
-const RESET_TIMEOUT: Duration = Duration::from_secs(120);
+const RESET_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A handle to a daemon on this machine. Its methods call the daemon through the control socket in the state directory;
 /// some also work on the files of a stopped daemon.
@@ -33,7 +33,7 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(120);
 /// let app = App::new("/var/lib/myapp");
 /// app.ready(Duration::from_secs(30)).await?;
 /// app.bootstrap("n1".parse().unwrap(), "10.0.0.1:8443".parse().unwrap(), Default::default()).await?;
-/// let token = app.new_join_token("n2".parse().unwrap(), Some(Duration::from_secs(3600))).await?;
+/// let token = app.new_join_token("n2".parse().unwrap(), Some(Duration::from_hours(1))).await?;
 /// # Ok(())
 /// # }
 /// ```

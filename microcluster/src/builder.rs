@@ -34,10 +34,10 @@ const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Shortest time between two comparisons of the members' databases.
 const VERIFY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Longest time between two comparisons of the members' databases.
-const VERIFY_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const VERIFY_INTERVAL_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Longest time that a hook may take. The limit keeps sums of timeouts from overflowing.
-const HOOK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const HOOK_TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// The entry point for running a cluster member. Start with [`Daemon::builder`].
 ///

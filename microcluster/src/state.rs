@@ -132,7 +132,7 @@ struct DaemonParts {
     server_certificates: ServerCertificates,
     metrics: Metrics,
     audit: Option<AuditLog>,
-    /// A place for each request to the application and of SQL.
+    /// The concurrency limit for application and SQL requests.
     request_slots: FairShare,
     /// Outlives the database, which a reset or a rebuild opens again.
     budgets: Budgets,

@@ -251,6 +251,7 @@ impl StateDir {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
@@ -270,10 +271,10 @@ mod tests {
         let path = parent.path().join("state");
         let held = StateDir::open(&path).unwrap();
         let rejected = StateDir::open(&path).unwrap_err();
-        assert!(matches!(rejected, OpenError::Held { .. }));
+        assert_matches!(rejected, OpenError::Held { .. });
         assert!(rejected.to_string().contains("state"), "{rejected}");
         fs::remove_file(path.join(state_files::LOCK)).unwrap();
-        assert!(matches!(StateDir::open(&path), Err(OpenError::Held { .. })), "also without the lock file");
+        assert_matches!(StateDir::open(&path), Err(OpenError::Held { .. }), "also without the lock file");
         assert!(is_marked_running(&path), "the second daemon does not wait for a stop");
         drop(held);
         StateDir::open(&path).expect("the lock is gone with its holder");

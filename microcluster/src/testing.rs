@@ -45,7 +45,7 @@ use crate::support::logging::tell_without_log;
 use crate::support::runtimes::Runtimes;
 
 /// How long [`eventually`] waits. Generous, because a busy machine is slow.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The heartbeat interval of a test cluster.

@@ -137,7 +137,7 @@ async fn respond(
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap());
     store.session_token = header("x-amz-security-token").map(str::to_owned);
     let now = OffsetDateTime::now_utc() + store.clock_ahead;
-    let earliest = now - Duration::from_secs(900);
+    let earliest = now - Duration::from_mins(15);
     let earliest = earliest.format(format_description!("[year][month][day]T[hour][minute][second]Z")).unwrap();
     let response = match uri.path().strip_prefix("/backups/") {
         _ if !header("authorization").unwrap().contains(ACCESS_KEY) => error(403, "InvalidAccessKeyId"),

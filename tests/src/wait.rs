@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The limit for any single wait in a test. Far above what is usual, because a machine under load is slow.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub const DEADLINE: Duration = Duration::from_mins(1);
 /// The pause between two checks for a short moment.
 const MOMENT_INTERVAL: Duration = Duration::from_micros(500);
 

@@ -18,7 +18,7 @@ use super::{Client, ORDINARY_USER_AGENT, rejection};
 use crate::{BootstrapOptions, BucketStatus, ControlRequest, Error, RestoreOptions, RestoreReport};
 
 /// The default timeout of a restore. Distributing a large file to all members is slow.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const RESTORE_TIMEOUT: Duration = Duration::from_hours(24);
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// # Backup and restore

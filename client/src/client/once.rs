@@ -14,11 +14,11 @@ use super::{Call, Client, RawResponse};
 use crate::key_headers::{EXECUTED_BY, KEY, REPLAYED, REQUIRE_KEY, random_key};
 use crate::{Backoff, Error, OperationList, OperationRecord, Outcome, path_segment};
 
-const DEADLINE_DEFAULT: Duration = Duration::from_secs(300);
+const DEADLINE_DEFAULT: Duration = Duration::from_mins(5);
 /// The routes that run SQL. They keep a key for only ten minutes.
 const SQL_PATHS: [&str; 2] = ["/core/internal/sql", "/core/control/sql"];
 /// The longest deadline on those routes. It is half of a key's lifetime, so that a delayed attempt still finds its key.
-const SQL_DEADLINE_MAX: Duration = Duration::from_secs(300);
+const SQL_DEADLINE_MAX: Duration = Duration::from_mins(5);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// A 429 that asks for a longer pause is returned to the caller.
 const THROTTLING_MAX: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ impl OnceRequest {
     ///
     /// ```no_run
     /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
-    /// let request = client.once().deadline(std::time::Duration::from_secs(3600)).on_progress(|operation| {
+    /// let request = client.once().deadline(std::time::Duration::from_hours(1)).on_progress(|operation| {
     ///     if let Some(progress) = &operation.progress {
     ///         println!("{progress}");
     ///     }
@@ -289,10 +289,10 @@ mod tests {
 
     #[test]
     fn sql_is_not_repeated_until_its_key_can_expire() {
-        let hour = Duration::from_secs(3600);
+        let hour = Duration::from_hours(1);
         let request = Client::unix("unused").once().deadline(hour);
         for path in ["/core/internal/sql", "/core/internal/sql?target=n2", "/core/control/sql"] {
-            assert!(request.deadline_on(path) < Duration::from_secs(600), "{path}");
+            assert!(request.deadline_on(path) < Duration::from_mins(10), "{path}");
         }
         assert_eq!(request.deadline_on("/1.0/sql"), hour);
     }

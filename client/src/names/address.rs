@@ -183,6 +183,8 @@ fn explain(text: &str) -> AddressError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -198,16 +200,16 @@ mod tests {
         let rejected = |text: &str| text.parse::<Address>().unwrap_err();
         assert_eq!(rejected(""), AddressError::Empty);
         for text in ["10.0.0.1", "nope", "10.0.0.1:", "[::1]"] {
-            assert!(matches!(rejected(text), AddressError::PortMissing { .. }), "{text}");
+            assert_matches!(rejected(text), AddressError::PortMissing { .. }, "{text}");
         }
         for text in ["10.0.0.1:99999", "10.0.0.1:http", "10.0.0.1:-1", "[::1]:x"] {
-            assert!(matches!(rejected(text), AddressError::Port { .. }), "{text}");
+            assert_matches!(rejected(text), AddressError::Port { .. }, "{text}");
         }
         for text in ["::1:9000", "fd00::1"] {
-            assert!(matches!(rejected(text), AddressError::Brackets { .. }), "{text}");
+            assert_matches!(rejected(text), AddressError::Brackets { .. }, "{text}");
         }
         for text in ["localhost:9000", "300.0.0.1:9000", ":9000", "[nope]:1", "a:b:c"] {
-            assert!(matches!(rejected(text), AddressError::Ip { .. }), "{text}");
+            assert_matches!(rejected(text), AddressError::Ip { .. }, "{text}");
         }
     }
 
@@ -215,8 +217,8 @@ mod tests {
     fn a_cluster_address_can_be_connected_to() {
         let cluster = |text: &str| text.parse::<Address>().unwrap().cluster();
         assert!(cluster("127.0.0.1:9000").is_ok());
-        assert!(matches!(cluster("127.0.0.1:0"), Err(AddressError::PortZero { .. })));
-        assert!(matches!(cluster("0.0.0.0:9000"), Err(AddressError::Unspecified { .. })));
-        assert!(matches!(cluster("[::]:9000"), Err(AddressError::Unspecified { .. })));
+        assert_matches!(cluster("127.0.0.1:0"), Err(AddressError::PortZero { .. }));
+        assert_matches!(cluster("0.0.0.0:9000"), Err(AddressError::Unspecified { .. }));
+        assert_matches!(cluster("[::]:9000"), Err(AddressError::Unspecified { .. }));
     }
 }

@@ -107,6 +107,8 @@ impl fmt::Debug for Fingerprint {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// The SHA-256 of "abc", from FIPS 180-2.
@@ -125,6 +127,6 @@ mod tests {
         let rejected = |text: &str| text.parse::<Fingerprint>().unwrap_err();
         assert_eq!(rejected("abc"), FingerprintError::Length { length: 3 });
         assert_eq!(rejected(&ABC.replace('b', "x")), FingerprintError::Character { character: 'x' });
-        assert!(matches!(Fingerprint::of_pem("nope"), Err(FingerprintError::Pem { .. })));
+        assert_matches!(Fingerprint::of_pem("nope"), Err(FingerprintError::Pem { .. }));
     }
 }

@@ -91,6 +91,8 @@ impl fmt::Display for HostAddress {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -98,10 +100,10 @@ mod tests {
         let is_ip = |text| HostAddress::cluster(text).map(|host| host.address().is_some());
         assert_eq!(is_ip("db-0.db:9000"), Ok(false));
         assert_eq!(is_ip("[fd00::1]:9000"), Ok(true));
-        assert!(matches!(is_ip("db-0.db"), Err(AddressError::PortMissing { .. })));
-        assert!(matches!(is_ip("0.0.0.0:9000"), Err(AddressError::Unspecified { .. })));
+        assert_matches!(is_ip("db-0.db"), Err(AddressError::PortMissing { .. }));
+        assert_matches!(is_ip("0.0.0.0:9000"), Err(AddressError::Unspecified { .. }));
         for wrong in ["300.0.0.1:9000", "10.1:9000", "db:0", "d b:9000", ":9000"] {
-            assert!(matches!(is_ip(wrong), Err(AddressError::Host { .. })), "{wrong}");
+            assert_matches!(is_ip(wrong), Err(AddressError::Host { .. }), "{wrong}");
         }
     }
 

@@ -161,6 +161,8 @@ impl rusqlite::ToSql for Name {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -177,15 +179,15 @@ mod tests {
         let rejected = |text: &str| text.parse::<Name>().unwrap_err();
         assert_eq!(rejected(""), NameError::Empty);
         assert_eq!(rejected(&"a.".repeat(128)), NameError::TooLong { length: 256 });
-        assert!(matches!(rejected(&"a".repeat(64)), NameError::LabelTooLong { length: 64, .. }));
+        assert_matches!(rejected(&"a".repeat(64)), NameError::LabelTooLong { length: 64, .. });
         for text in [".a", "a.", "a..b", "."] {
-            assert!(matches!(rejected(text), NameError::EmptyLabel { .. }), "{text}");
+            assert_matches!(rejected(text), NameError::EmptyLabel { .. }, "{text}");
         }
         for text in ["-a", "a-", "a.-b", "-"] {
-            assert!(matches!(rejected(text), NameError::OuterHyphen { .. }), "{text}");
+            assert_matches!(rejected(text), NameError::OuterHyphen { .. }, "{text}");
         }
         for (text, bad) in [("a_b", '_'), ("a b", ' '), ("a/b", '/'), ("näme", 'ä'), ("a\n", '\n')] {
-            assert!(matches!(rejected(text), NameError::Character { character, .. } if character == bad), "{text}");
+            assert_matches!(rejected(text), NameError::Character { character, .. } if character == bad, "{text}");
         }
     }
 

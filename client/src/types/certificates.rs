@@ -160,7 +160,7 @@ impl CertificateExpiry {
     /// its lifetime left. If `valid_from` is unknown, only the 30 days count.
     #[must_use]
     pub fn is_due(&self, valid_from: Option<Timestamp>, now: Timestamp) -> bool {
-        const NOTICE_MAX: Duration = Duration::from_secs(30 * 86_400);
+        const NOTICE_MAX: Duration = Duration::from_hours(30 * 24);
         let lifetime = valid_from.and_then(|start| self.expires_at.since(start));
         let notice = lifetime.map_or(NOTICE_MAX, |lifetime| NOTICE_MAX.min(lifetime / 4));
         self.expires_at.since(now).is_none_or(|left| left < notice)
@@ -174,7 +174,7 @@ impl UserRecord {
     #[must_use]
     #[doc(alias = "expiring")]
     pub fn ending(&self, now: Timestamp) -> Vec<&CredentialRecord> {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
+        const DAY: Duration = Duration::from_hours(24);
         let is_followed = |one: &CredentialRecord| {
             self.credentials.iter().any(|other| other.kind == one.kind && other.expires_at > one.expires_at)
         };

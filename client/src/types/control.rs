@@ -156,7 +156,7 @@ mod tests {
     fn a_token_request_counts_nanoseconds() {
         let parsed = |text: &str| serde_json::from_str::<TokenRequest>(text);
         let three_hours = parsed(r#"{"name":"x","expire_after":10800000000000}"#).unwrap();
-        assert_eq!(three_hours.expire_after, Some(Duration::from_secs(3 * 3600)));
+        assert_eq!(three_hours.expire_after, Some(Duration::from_hours(3)));
         assert_eq!(parsed(r#"{"name":"x"}"#).unwrap().expire_after, None);
         assert_eq!(parsed(r#"{"name":"x","expire_after":0}"#).unwrap().expire_after, Some(Duration::ZERO));
         assert!(parsed(r#"{"name":"x","expire_after":-1}"#).is_err());

@@ -16,7 +16,7 @@ use crate::{HostAddress, LabelText, Name};
 ///
 /// use microcluster_client::TicketRequest;
 ///
-/// let day = Duration::from_secs(24 * 3600);
+/// let day = Duration::from_hours(24);
 /// let request = TicketRequest::new("rack-a".parse()?).uses(40).expire_after(30 * day);
 /// # let _ = request;
 /// # Ok::<(), microcluster_client::NameError>(())

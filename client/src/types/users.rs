@@ -59,7 +59,7 @@ pub enum CredentialKind {
 ///
 /// use microcluster_client::UserRequest;
 ///
-/// let hour = Duration::from_secs(3600);
+/// let hour = Duration::from_hours(1);
 /// let request = UserRequest::token("ci".parse()?).groups(["viewers".parse()?]).expire_after(hour);
 /// # let _ = request;
 /// # Ok::<(), microcluster_client::NameError>(())

@@ -1,5 +1,6 @@
 //! The client polls the record of a request while it waits for the response.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -26,8 +27,8 @@ async fn time_out(server: &Server) -> Duration {
         first_report.lock().unwrap().get_or_insert_with(Instant::now);
     });
     let call = client.query_raw_with_progress(Method::POST, "/1.0/wipe", Bytes::new(), show);
-    let response = tokio::time::timeout(Duration::from_secs(60), call).await.expect("the same report restarts nothing");
-    assert!(matches!(response, Err(Error::Timeout { .. })), "{response:?}");
+    let response = tokio::time::timeout(Duration::from_mins(1), call).await.expect("the same report restarts nothing");
+    assert_matches!(response, Err(Error::Timeout { .. }));
     reported_at.lock().unwrap().unwrap_or(started_at).elapsed()
 }
 

@@ -1,5 +1,6 @@
 //! Tests the client against a small server, over a Unix socket and over TLS.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use http::{Method, StatusCode, Version};
@@ -81,8 +82,8 @@ async fn a_response_without_content_can_be_read_as_nothing() {
     });
     let client = server.unix_client();
     client.query::<()>(Method::DELETE, "/1.0/x", ()).await.unwrap();
-    assert!(matches!(client.query::<u32>(Method::DELETE, "/1.0/x", ()).await, Err(Error::Body { .. })));
-    assert!(matches!(client.query::<Option<u32>>(Method::GET, "/1.0/x", ()).await, Err(Error::Body { .. })));
+    assert_matches!(client.query::<u32>(Method::DELETE, "/1.0/x", ()).await, Err(Error::Body { .. }));
+    assert_matches!(client.query::<Option<u32>>(Method::GET, "/1.0/x", ()).await, Err(Error::Body { .. }));
 }
 
 #[tokio::test]
@@ -123,7 +124,7 @@ async fn a_rejection_has_code_message_and_retry_after() {
     assert!(error.to_string().contains("502 Bad Gateway"), "{error}");
 
     let error = client.cluster_members().await.unwrap_err();
-    assert!(matches!(&error, Error::Body { path, .. } if path == "/core/1.0/cluster"), "{error:?}");
+    assert_matches!(&error, Error::Body { path, .. } if path == "/core/1.0/cluster");
 }
 
 #[tokio::test]
@@ -134,7 +135,7 @@ async fn responses_have_a_size_limit_and_a_timeout() {
     });
     let client = server.unix_client();
     let error = client.response_limit(4096).status().await.unwrap_err();
-    assert!(matches!(error, Error::TooLarge { limit: 4096, .. }), "{error:?}");
+    assert_matches!(error, Error::TooLarge { limit: 4096, .. });
     let error = client.timeout(Duration::from_millis(50)).ready().await.unwrap_err();
     assert!(matches!(error, Error::Timeout { .. }) && error.outcome_unknown(), "{error:?}");
 }
@@ -153,7 +154,7 @@ async fn the_error_without_a_daemon_names_the_socket() {
     let error = client.status().await.unwrap_err();
     assert!(error.to_string().contains("not running"), "{error}");
     let error = client.wait_ready(Duration::from_millis(60)).await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
+    assert_matches!(error, Error::Unreachable { .. });
 }
 
 #[tokio::test]
@@ -230,7 +231,7 @@ async fn the_pinned_certificate_without_its_key_is_rejected() {
     let trust = ServerTrust::pinned_pem(&cluster.cert_pem).unwrap();
     let client = Client::tls(server.address(), None, &trust).unwrap();
     let error = client.ready().await.unwrap_err();
-    assert!(matches!(error, Error::Tls { source: TlsError::Rustls(_), .. }), "{error:?}");
+    assert_matches!(error, Error::Tls { source: TlsError::Rustls(_), .. });
     assert!(server.requests().is_empty());
 }
 
@@ -241,6 +242,6 @@ async fn an_invalid_identity_is_rejected() {
     let address = "127.0.0.1:1".parse().unwrap();
     for (cert, key) in [("x", pair.key_pem.as_str()), (pair.cert_pem.as_str(), "x")] {
         let error = Client::tls(address, Some(&Identity::new(cert, key)), &trust).unwrap_err();
-        assert!(matches!(error, Error::Tls { source: TlsError::Pem { .. }, .. }), "{error:?}");
+        assert_matches!(error, Error::Tls { source: TlsError::Pem { .. }, .. });
     }
 }

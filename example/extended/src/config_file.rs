@@ -9,7 +9,7 @@ use microcluster::{Builder, Error, Json, Name, Path, Result, State};
 
 const JOB: &str = "config";
 /// Changes of the table take effect immediately. The interval only undoes manual edits of the file.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn add(builder: Builder) -> Builder {

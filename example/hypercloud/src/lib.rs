@@ -79,10 +79,10 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
         .hooks(Zone)
         .leader_task("roles", claims::install_roles)
         .leader_task("claims", claims::control)
-        .job("trials", Duration::from_secs(60), trials::end_trials_now)
-        .job("metering.collect", Duration::from_secs(60), metering::collect)
-        .job("metering.expire", Duration::from_secs(3600), metering::expire)
-        .job("alerts.expire", Duration::from_secs(3600), alerts::expire)
+        .job("trials", Duration::from_mins(1), trials::end_trials_now)
+        .job("metering.collect", Duration::from_mins(1), metering::collect)
+        .job("metering.expire", Duration::from_hours(1), metering::expire)
+        .job("alerts.expire", Duration::from_hours(1), alerts::expire)
         .server("hypercloud", Server::core_api().serve_unix().resources(for_all).resources(operators()));
     let builder = match &settings.listen {
         // The SDK rejects an address that other machines can reach.

@@ -16,7 +16,7 @@ use crate::node::{Api, ApiError, Form};
 use machines::Machines;
 
 /// The timeout for pods to reach the desired state, generous enough for a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const PAUSE: Duration = Duration::from_millis(50);
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SETS: &str = "/apis/v1/namespaces/default/replicasets";

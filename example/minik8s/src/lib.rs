@@ -25,7 +25,7 @@ const SCHEMA: [&str; 2] = [
     "CREATE TABLE minik8s_cluster_ips (last INTEGER NOT NULL) STRICT;
      INSERT INTO minik8s_cluster_ips VALUES (0)",
 ];
-const FILES_INTERVAL: Duration = Duration::from_secs(60);
+const FILES_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The orchestrator module. The daemon must also have an [`ApiServer`](microcluster_apiserver::ApiServer).
 #[derive(Clone, Debug)]

@@ -146,7 +146,7 @@ impl Database {
     /// ```
     /// # mod microcluster { pub use microcluster_db as db; }
     /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
-    /// let patient = database.with_timeout(std::time::Duration::from_secs(120));
+    /// let patient = database.with_timeout(std::time::Duration::from_mins(2));
     /// patient.execute("CREATE INDEX orders_by_day ON orders (day)", ()).await?;
     /// # Ok(())
     /// # }

@@ -24,7 +24,7 @@ use crate::{
     Verdict, WriteTimeouts,
 };
 
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub const DEADLINE: Duration = Duration::from_mins(1);
 /// The byte of a transfer that is changed: inside a snapshot's second chunk.
 const FLAW_AT: usize = 300_000;
 

@@ -118,6 +118,8 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use openraft::{EntryPayload, LogId};
 
     use super::*;
@@ -141,7 +143,7 @@ mod tests {
     fn the_log_of_an_older_sqlite_is_replayed_and_that_of_a_newer_one_is_not() {
         replay_with_sqlite(-1000).unwrap();
         replay_with_sqlite(0).unwrap();
-        assert!(matches!(replay_with_sqlite(1000), Err(ReplayError::Level { .. })));
+        assert_matches!(replay_with_sqlite(1000), Err(ReplayError::Level { .. }));
     }
 
     /// Replays a group of transactions in entry 2 of term 1. Returns the rows of `t`, and the skipped writes.

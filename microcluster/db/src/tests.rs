@@ -53,6 +53,7 @@ pub(crate) mod virtual_time;
 mod wal_limit;
 mod write_lock;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::harness::Cluster;
@@ -78,9 +79,9 @@ async fn one_node_writes_reads_and_comes_back() {
     db.execute("CREATE TABLE t(a INTEGER PRIMARY KEY, b TEXT)", ()).await.unwrap();
     assert_eq!(db.execute("INSERT INTO t(b) VALUES (?1), (?2)", ("x", "y")).await.unwrap(), 2);
     let error = db.execute("INSERT INTO t(a) VALUES (1)", ()).await.unwrap_err();
-    assert!(matches!(error, Error::Constraint { unique: true, .. }), "{error:?}");
+    assert_matches!(error, Error::Constraint { unique: true, .. });
     let error = db.execute("INSERT INTO nope VALUES (1)", ()).await.unwrap_err();
-    assert!(matches!(&error, Error::Sql { message } if message.contains("nope")), "{error:?}");
+    assert_matches!(&error, Error::Sql { message } if message.contains("nope"));
     cluster.restart(1).await;
     assert_eq!(count(&cluster, 1, "t").await, 2);
 }
@@ -103,7 +104,7 @@ async fn parameters_have_names_everywhere() {
     let named = Named::new().bind(":b", "y").unwrap();
     assert_eq!(db.query(Consistency::Local, sql, named, |row| row.get::<_, i64>(0)).await.unwrap(), [2, 3]);
     let error = db.execute("DELETE FROM t WHERE a = :c", values(1, "x")).await.unwrap_err();
-    assert!(matches!(&error, Error::Sql { message } if message.contains(":c")), "{error:?}");
+    assert_matches!(&error, Error::Sql { message } if message.contains(":c"));
 }
 
 /// SQLite checks the rows of such a table with a pragma that callers may not use in a write.
@@ -120,10 +121,10 @@ fn a_strict_table_can_have_more_columns() {
         db.sql(script, vec![], Consistency::Linearizable).await.unwrap();
         db.local_transaction(|tx| tx.execute("ALTER TABLE t ADD COLUMN d REAL", ())).await.unwrap();
         let wrong = db.execute("ALTER TABLE t ADD COLUMN e INTEGER NOT NULL DEFAULT 'text'", ()).await.unwrap_err();
-        assert!(matches!(wrong, Error::Sql { .. } | Error::Constraint { .. }), "{wrong:?}");
+        assert_matches!(wrong, Error::Sql { .. } | Error::Constraint { .. });
         for rejected in ["PRAGMA quick_check(t)", "PRAGMA quick_check"] {
             let error = db.execute(rejected, ()).await.unwrap_err();
-            assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
+            assert_matches!(error, Error::Refused { .. }, "{rejected}: {error:?}");
         }
         for id in 1..=3 {
             let sql = "SELECT sum(c), count(*) FROM t WHERE d IS NULL";
@@ -177,7 +178,7 @@ async fn scripts_are_atomic_and_split_by_sqlite() {
     let results =
         run("CREATE TABLE t(a TEXT); INSERT INTO t VALUES ('a;b'), ('--c'); SELECT a FROM t ORDER BY a").await.unwrap();
     assert_eq!(results[1], QueryResult::Changed { rows_affected: 2 });
-    assert!(matches!(&results[2], QueryResult::Rows { rows, .. } if rows[1] == [Value::Text("a;b".to_owned())]));
+    assert_matches!(&results[2], QueryResult::Rows { rows, .. } if rows[1] == [Value::Text("a;b".to_owned())]);
     run("INSERT INTO t VALUES ('x'); INSERT INTO nope VALUES (1)").await.unwrap_err();
     assert_eq!(count(&cluster, 1, "t").await, 2);
     assert_eq!(run(" ; ; -- nothing\n").await.unwrap(), []);
@@ -193,7 +194,7 @@ async fn scripts_are_atomic_and_split_by_sqlite() {
         "SELECT load_extension('x')",
     ] {
         let error = run(rejected).await.unwrap_err();
-        assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
+        assert_matches!(error, Error::Refused { .. }, "{rejected}: {error:?}");
     }
     let results =
         run("INSERT INTO t VALUES ('r') RETURNING a; WITH x(n) AS (VALUES (1)) SELECT n FROM x; PRAGMA table_info(t)");
@@ -243,7 +244,7 @@ async fn a_watch_wakes_up_when_its_tables_are_written() {
         two.linearize().await.unwrap();
         assert!(futures_util::FutureExt::now_or_never(watch.changed()).is_none(), "that is another table");
         one.execute("INSERT INTO t VALUES (?1)", [turn]).await.unwrap();
-        let index = tokio::time::timeout(Duration::from_secs(60), watch.changed()).await.unwrap().unwrap();
+        let index = tokio::time::timeout(Duration::from_mins(1), watch.changed()).await.unwrap().unwrap();
         let count = two.query_row(Consistency::Local, "SELECT count(*) FROM log", (), |row| row.get::<_, i64>(0));
         assert_eq!(count.await.unwrap(), Some(turn + 1), "what woke it up shows");
         assert!(index > 0);
@@ -252,10 +253,10 @@ async fn a_watch_wakes_up_when_its_tables_are_written() {
     two.linearize().await.unwrap();
     let mut numbers = two.watch_rows(["sqlite_sequence"]);
     one.execute("INSERT INTO numbered DEFAULT VALUES", ()).await.unwrap();
-    tokio::time::timeout(Duration::from_secs(60), numbers.changed()).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_mins(1), numbers.changed()).await.unwrap().unwrap();
     let mut closed = two.watch_rows(["t"]);
     two.internal().shutdown().await;
-    assert!(matches!(closed.changed().await, Err(Error::ShuttingDown)));
+    assert_matches!(closed.changed().await, Err(Error::ShuttingDown));
 }
 
 /// FTS5 caches an index for each connection. Later writes of another connection are no damage.
@@ -272,7 +273,7 @@ async fn a_sound_full_text_index_is_called_sound() {
         for check in ["PRAGMA integrity_check", "SELECT * FROM pragma_Quick_Check"] {
             let results = db.sql(check, vec![], Consistency::Local).await.unwrap();
             let expected = vec![vec![Value::Text("ok".to_owned())]];
-            assert!(matches!(&results[0], QueryResult::Rows { rows, .. } if *rows == expected), "{results:?}");
+            assert_matches!(&results[0], QueryResult::Rows { rows, .. } if *rows == expected, "{results:?}");
         }
     }
 }
@@ -320,7 +321,7 @@ async fn a_closure_whose_transaction_was_rolled_back_is_over() {
             Ok(())
         });
         let error = error.await.unwrap_err();
-        assert!(matches!(&error, Error::Sql { message } if message.contains("rolled")), "{error:?}");
+        assert_matches!(&error, Error::Sql { message } if message.contains("rolled"));
     }
     assert_eq!(count(&cluster, 1, "other").await, 0);
     let verification = cluster.db(1).verify().await.unwrap();
@@ -357,8 +358,8 @@ async fn a_closure_that_fails_or_panics_changes_nothing() {
     // A failed statement changes nothing, and the closure may continue.
     db.local_transaction(|tx| {
         tx.execute("INSERT INTO t VALUES (3)", ())?;
-        assert!(matches!(tx.execute("INSERT INTO t VALUES (3)", ()), Err(Error::Constraint { unique: true, .. })));
-        assert!(matches!(tx.execute("DELETE FROM core_schema", ()), Err(Error::Refused { .. })));
+        assert_matches!(tx.execute("INSERT INTO t VALUES (3)", ()), Err(Error::Constraint { unique: true, .. }));
+        assert_matches!(tx.execute("DELETE FROM core_schema", ()), Err(Error::Refused { .. }));
         tx.execute("INSERT INTO t VALUES (4)", ())?;
         Ok(())
     })
@@ -390,7 +391,7 @@ async fn a_request_that_rolls_back_does_not_affect_the_others() {
     for task in tasks {
         match task.await.unwrap() {
             (0, result) => assert_eq!(result.unwrap(), 1),
-            (2, result) => assert!(matches!(result, Err(Error::Constraint { unique: false, .. })), "{result:?}"),
+            (2, result) => assert_matches!(result, Err(Error::Constraint { unique: false, .. })),
             (_, result) => assert!(result.is_err()),
         }
     }
@@ -499,7 +500,7 @@ async fn sql_that_would_differ_or_break_is_rejected_and_stops_no_member() {
     .unwrap();
     for id in 1..=3 {
         let error = cluster.db(id).execute("INSERT INTO last(u) VALUES ('y')", ()).await.unwrap_err();
-        assert!(matches!(&error, Error::Sql { message } if message.contains("AUTOINCREMENT")), "{error:?}");
+        assert_matches!(&error, Error::Sql { message } if message.contains("AUTOINCREMENT"));
     }
     // SQLite calls this index corrupt once a row is to be deleted, and does not read the rows of such a table with `*`.
     run("CREATE TABLE j(b); CREATE INDEX json ON j(b) WHERE json_array(b) LIKE '%\"%'; INSERT INTO j VALUES (json('[1]'));
@@ -508,26 +509,26 @@ async fn sql_that_would_differ_or_break_is_rejected_and_stops_no_member() {
         .unwrap();
     run("DELETE FROM j WHERE b IS NOT NULL").await.unwrap();
     let error = run("INSERT INTO j VALUES (json('[1]')); DELETE FROM j WHERE b IS NOT NULL").await.unwrap_err();
-    assert!(matches!(&error, Error::Sql { message } if message.contains("an index does not fit")), "{error:?}");
+    assert_matches!(&error, Error::Sql { message } if message.contains("an index does not fit"));
     for sql in [
         "INSERT INTO a(id) VALUES (9223372036854775807), (NULL)",
         "CREATE TABLE late(id INTEGER PRIMARY KEY AUTOINCREMENT, u UNIQUE); INSERT INTO late(u) VALUES ('x');
          INSERT OR IGNORE INTO late(id, u) VALUES (9223372036854775807, 'x'); INSERT INTO late(u) VALUES ('y')",
     ] {
         let error = run(sql).await.unwrap_err();
-        assert!(matches!(&error, Error::Sql { message } if message.contains("AUTOINCREMENT")), "{sql}: {error:?}");
+        assert_matches!(&error, Error::Sql { message } if message.contains("AUTOINCREMENT"), "{sql}: {error:?}");
     }
     // More than SQLite ever allocates, so it reports that there is no memory.
     let separated = format!("INSERT INTO a(x) VALUES (length(concat_ws(zeroblob(33000000){})))", ", ''".repeat(70));
     let error = db.execute(&separated, ()).await.unwrap_err();
-    assert!(matches!(&error, Error::Sql { message } if message.contains("too big")), "{error:?}");
+    assert_matches!(&error, Error::Sql { message } if message.contains("too big"));
     let statistics = "CREATE TRIGGER tr AFTER INSERT ON p BEGIN INSERT INTO sqlite_stat1 VALUES ('p', NULL, '1');
         UPDATE sqlite_sequence SET seq = 9223372036854775807; END; INSERT INTO p VALUES (2)";
     let error = run(statistics).await.unwrap_err();
-    assert!(matches!(error, Error::Refused { .. }), "{error:?}");
+    assert_matches!(error, Error::Refused { .. });
     // A plan is read on one member and not put into the log, because it depends on that member's files.
     let explained = db.sql("EXPLAIN INSERT INTO f VALUES ('x')", vec![], Consistency::Local).await.unwrap();
-    assert!(matches!(&explained[0], QueryResult::Rows { rows, .. } if rows.len() > 3), "{explained:?}");
+    assert_matches!(&explained[0], QueryResult::Rows { rows, .. } if rows.len() > 3, "{explained:?}");
     cluster.wait_same().await;
     for id in 1..=3 {
         cluster.restart(id).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::state::work_unit::TIMEOUT_MAX;
 
 /// How long an interactive transaction may run, or be idle, while no other write waits.
-pub(crate) const UNCONTENDED_MAX: Duration = Duration::from_secs(60);
+pub(crate) const UNCONTENDED_MAX: Duration = Duration::from_mins(1);
 
 /// How long a write may wait for the write lock, unless the application sets another time.
 pub(crate) const DEFAULT_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,7 +67,7 @@ impl Default for WriteTimeouts {
             execution: Duration::from_secs(5),
             queue: DEFAULT_QUEUE_TIMEOUT,
             idle: Duration::from_secs(1),
-            migration: Duration::from_secs(600),
+            migration: Duration::from_mins(10),
             is_execution_set: false,
             is_idle_set: false,
         }

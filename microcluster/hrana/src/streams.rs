@@ -20,7 +20,7 @@ use crate::stream::Stream;
 const GENERATION: Duration = Duration::from_secs(30);
 const GENERATION_BATONS_MAX: usize = 50_000;
 /// The minimum time for which a member remembers the pragmas of a user without requests, who may be removed.
-const POOL_RETENTION: Duration = Duration::from_secs(3600);
+const POOL_RETENTION: Duration = Duration::from_hours(1);
 const ADVICE: &str = "A driver forgets a pragma outside a transaction, so run the pragma after BEGIN";
 
 pub(crate) struct Streams {

@@ -21,7 +21,7 @@ use microcluster::{Builder, Name};
 use microcluster_hrana::Hrana;
 use serde_json::{Value, json};
 
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 const DUPLICATE_KEY: &str = "SQLITE_CONSTRAINT_PRIMARYKEY";
 const CLOSED: &str = "TRANSACTION_CLOSED";
 

@@ -93,7 +93,7 @@ impl DaemonSource {
             return Err(unavailable(format!("unable to open database file: {}", path.display())));
         }
         // Parallel tests overload the machine, which must not roll their transactions back.
-        let limit = Duration::from_secs(60);
+        let limit = Duration::from_mins(1);
         let timeouts = WriteTimeouts::default().execution(limit).idle(limit).queue(limit);
         let start = move || crate::runtime::CALLS.block_on(Cluster::start(1, move |it| it.write_timeouts(timeouts)));
         // The future is not `Send`, and the caller may be on an async thread.

@@ -11,7 +11,7 @@ use microcluster::{Builder, Daemon, SchemaUpdate};
 use microcluster_rusqlite::{Connection, ErrorCode, OpenFlags, cluster, ffi};
 
 fn patient(daemon: Builder) -> Builder {
-    let limit = Duration::from_secs(60);
+    let limit = Duration::from_mins(1);
     daemon.write_timeouts(WriteTimeouts::default().execution(limit).idle(limit).queue(limit))
 }
 

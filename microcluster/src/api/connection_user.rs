@@ -15,7 +15,7 @@ use crate::users::Credential;
 const CONNECTION_CREDENTIALS_MAX: usize = 256;
 /// How long a connection stays authenticated after the last request whose credentials the application has accepted. The
 /// daemon cannot ask the application again without a request.
-const ACCEPTANCE_GRACE: Duration = Duration::from_secs(60);
+const ACCEPTANCE_GRACE: Duration = Duration::from_mins(1);
 
 /// Clones share one state.
 #[derive(Clone, Default)]

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::auth::revocation::Revocation;
 
 /// The longest pause in a stream that has no deadline.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 
 /// The time at which a watch ends by itself. A handler that has authenticated its client adds this to the response's
 /// extensions.

@@ -69,7 +69,7 @@ impl Builder {
     ///     Ok(())
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/myapp").persistent_job("report", Duration::from_secs(86_400), report);
+    /// let daemon = Daemon::builder("/var/lib/myapp").persistent_job("report", Duration::from_hours(24), report);
     /// ```
     ///
     /// - **Schedule.** A new job runs immediately, and then one interval after the start of its last successful run, by
@@ -159,7 +159,7 @@ impl Builder {
     ///     Ok(std::fs::write(state.state_dir().join("hosts.conf"), hosts.join("\n"))?)
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/myapp").member_job("hosts", ["hosts"], Duration::from_secs(60), render);
+    /// let daemon = Daemon::builder("/var/lib/myapp").member_job("hosts", ["hosts"], Duration::from_mins(1), render);
     /// ```
     ///
     /// - **Schedule.** The job runs when the member has started and caught up, after changes of `tables`, the schema or

@@ -13,7 +13,7 @@ use crate::supervisor::{Attempt, Period, Periodic, RetryPolicy, Schedule, Task};
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How soon the built-in CA follows a change of the machine's host name or addresses.
-const MACHINE_NAMES_INTERVAL: Duration = Duration::from_secs(60);
+const MACHINE_NAMES_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Installs the certificates whenever the table changes, until the tasks are stopped.
 pub(crate) async fn install_certificates(certificates: Arc<Certificates>, task: Arc<Task>) {
@@ -73,7 +73,7 @@ impl Periodic for Installation {
 }
 
 /// How often the expiry dates are checked.
-const DATES_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+const DATES_INTERVAL: Duration = Duration::from_hours(12);
 const SECONDS_PER_DAY: u64 = 86_400;
 
 /// Why a certificate needs a warning.

@@ -31,9 +31,9 @@ pub(crate) const SERVER: &str = state_files::SERVER_PAIR;
 /// The name of the pair that is to replace it. No server can have this name.
 const NEXT: &str = state_files::NEXT_PAIR;
 /// How long before its expiry a generated certificate is renewed: a month before the first warning.
-const RENEWAL_AHEAD: Duration = Duration::from_secs(60 * 86_400);
+const RENEWAL_AHEAD: Duration = Duration::from_hours(60 * 24);
 /// How often the member checks the expiry date and looks for the next key pair.
-const INTERVAL: Duration = Duration::from_secs(3600);
+const INTERVAL: Duration = Duration::from_hours(1);
 /// How often a rejected pair is read again, so that the status clears soon after the operator has fixed or removed it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another member may take to store the new certificate.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-const DAILY: Duration = Duration::from_secs(24 * 3600);
+const DAILY: Duration = Duration::from_hours(24);
 
 /// The schedule and retention of automatic backups.
 ///
@@ -12,7 +12,7 @@ const DAILY: Duration = Duration::from_secs(24 * 3600);
 ///
 /// use microcluster::{BackupSchedule, Daemon};
 ///
-/// let daily = BackupSchedule::every(Duration::from_secs(24 * 3600)).kept(7).dir("/backup/myapp");
+/// let daily = BackupSchedule::every(Duration::from_hours(24)).kept(7).dir("/backup/myapp");
 /// let daemon = Daemon::builder("/var/lib/myapp").backups(daily);
 /// # let _ = daemon;
 /// ```
@@ -68,7 +68,7 @@ impl BackupSchedule {
     /// an hour. If all members are lost, you lose up to this interval of writes (the RPO).
     #[doc(alias = "rpo")]
     pub fn log_every(mut self, interval: Duration) -> Self {
-        self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
+        self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_hours(1));
         self
     }
 }

@@ -33,6 +33,6 @@ impl OperationLimits {
 
 impl Default for OperationLimits {
     fn default() -> Self {
-        OperationLimits { records: 100_000, bytes: 64 << 20, retention: Duration::from_secs(86_400) }
+        OperationLimits { records: 100_000, bytes: 64 << 20, retention: Duration::from_hours(24) }
     }
 }

@@ -119,6 +119,8 @@ fn find(dir: &StateDir) -> Result<Stored, StartError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -178,7 +180,7 @@ mod tests {
         write_file(&dir.daemon_config(), b"id: x", MODE_PUBLIC).unwrap();
         drop(dir);
         let rejected = load(StateDir::open(parent.path()).unwrap(), &[]).map(|_| ()).unwrap_err();
-        assert!(matches!(rejected, StartError::Content { .. }), "{rejected}");
+        assert_matches!(rejected, StartError::Content { .. }, "{rejected}");
     }
 
     #[test]

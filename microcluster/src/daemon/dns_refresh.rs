@@ -56,15 +56,15 @@ pub(super) async fn resolve_at_start(state: &State, config: &mut MemberConfig) -
 /// Moves a running member whenever its name resolves to another address, until the tasks are stopped.
 pub(super) async fn follow_host(state: State, node: Arc<Node>, task: Arc<Task>) {
     let Some(name) = node.config.current().host else { return };
-    let is_settled = is_settled(&node).await;
-    task.repeat(NameLookup { state, node, name, is_settled }).await;
+    let is_announced = is_announced(&node).await;
+    task.repeat(NameLookup { state, node, name, is_announced }).await;
 }
 
 struct NameLookup {
     state: State,
     node: Arc<Node>,
     name: HostAddress,
-    is_settled: bool,
+    is_announced: bool,
 }
 
 impl Periodic for NameLookup {
@@ -75,18 +75,18 @@ impl Periodic for NameLookup {
     };
 
     fn period(&self) -> Period {
-        Period::After(if self.is_settled { INTERVAL } else { RETRY_INTERVAL })
+        Period::After(if self.is_announced { INTERVAL } else { RETRY_INTERVAL })
     }
 
     async fn run(&mut self) -> Attempt {
         let attempt = move_if_changed(&self.state, &self.node, &self.name).await.into();
-        self.is_settled = is_settled(&self.node).await;
+        self.is_announced = is_announced(&self.node).await;
         attempt
     }
 }
 
 /// Whether the member has a quorum, and the cluster has its address.
-async fn is_settled(node: &Node) -> bool {
+async fn is_announced(node: &Node) -> bool {
     node.system_db.status().has_quorum && node.announcer.check_recorded().await.is_ok()
 }
 

@@ -29,7 +29,7 @@ use certificate_selection::{Resolver, ServerCertificate};
 /// retries back off.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_POLICY: RetryPolicy =
-    RetryPolicy::reported_elsewhere(Backoff::new(RELOAD_INTERVAL, Duration::from_secs(60)));
+    RetryPolicy::reported_elsewhere(Backoff::new(RELOAD_INTERVAL, Duration::from_mins(1)));
 const NOT_LISTENING: &str = "a server could not be opened";
 /// How long closing a server may take beyond its drain time.
 const CLOSE_MARGIN: Duration = Duration::from_secs(10);

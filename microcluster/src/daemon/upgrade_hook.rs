@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The pause between two runs of the hook.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 /// The pause after a failed read of the versions.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 

@@ -17,9 +17,9 @@ use crate::error::Chain;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// How often the size of the database is checked.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// The length of each member's time slot. With slots, the members do not all copy their databases concurrently.
-const SLOT: Duration = Duration::from_secs(600);
+const SLOT: Duration = Duration::from_mins(10);
 /// A vacuum is due when at least this many bytes, and at least a quarter of the database, are unused.
 const UNUSED_BYTES_MIN: u64 = 64 << 20;
 /// The check interval and the threshold on a nearly full disk, where a member also does not wait for its slot.

@@ -321,6 +321,7 @@ impl NodeHooks for ForNode {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::super::Hooks;
@@ -411,11 +412,11 @@ mod tests {
             running: AtomicUsize::new(0),
             most: Arc::new(AtomicUsize::new(0)),
         });
-        let runner = Runner::new(hooks, Duration::from_secs(60));
+        let runner = Runner::new(hooks, Duration::from_mins(1));
         let (ended, ()) = tokio::join!(runner.run(&state, None, Event::OnStart), async { state.stopping().cancel() });
-        assert!(matches!(ended, Err(HookError::Stopped { hook: "on_start" })), "{ended:?}");
+        assert_matches!(ended, Err(HookError::Stopped { hook: "on_start" }));
         let ended = runner.run(&state, None, Event::OnStart).await;
-        assert!(matches!(ended, Err(HookError::Stopped { .. })), "no further hook starts: {ended:?}");
+        assert_matches!(ended, Err(HookError::Stopped { .. }), "no further hook starts: {ended:?}");
         runner.run(&state, None, Event::OnStop).await.unwrap();
     }
 
@@ -436,6 +437,6 @@ mod tests {
         let (runner, _) = runner(HookBehaviour::Hangs);
         let short = runner.run_within(&state, None, Event::OnStop, Duration::from_millis(50));
         let (_, waited) = tokio::join!(runner.run(&state, None, Event::OnStart), short);
-        assert!(matches!(waited, Err(HookError::Busy { running: "on_start", .. })), "{waited:?}");
+        assert_matches!(waited, Err(HookError::Busy { running: "on_start", .. }));
     }
 }

@@ -63,7 +63,7 @@ use crate::membership::tables::tokens;
 pub(crate) use data_deletion::DeletionReport;
 
 /// How long a join, a removal or an address change may wait for others, or for the write lock.
-pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// What a stopping member does with its vote. The later variant overrides the earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,7 +14,7 @@ use crate::membership::observation::liveness::Liveness;
 
 /// The time since the last heartbeat of a member that has never responded. It is capped because CEL's durations are
 /// limited.
-const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// A member as filters see it.
 #[derive(Serialize)]

@@ -22,7 +22,7 @@ use crate::tasks::blocking;
 
 /// How long servers may take to listen on changed addresses. A server that blocks the address of another one is drained
 /// first.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_mins(1);
 
 const NOT_STORED: &str = "cannot store the configuration";
 

@@ -16,7 +16,7 @@ use crate::repair::recovery_counters;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, RetryPolicy, Schedule, Task};
 
 /// The maximum delay from startup to the first comparison, so that it also runs on a daemon that restarts daily.
-const VERIFY_FIRST: Duration = Duration::from_secs(600);
+const VERIFY_FIRST: Duration = Duration::from_mins(10);
 /// The setting for [`repaired_at`].
 const REPAIRED_AT: &str = "repaired_at";
 

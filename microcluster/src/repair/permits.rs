@@ -24,7 +24,7 @@ use crate::state_dir::FileError;
 use crate::tasks::join_all;
 
 /// How long a member may take from its permit to its readmission.
-const PERMIT_LIFETIME: Duration = Duration::from_secs(60);
+const PERMIT_LIFETIME: Duration = Duration::from_mins(1);
 
 /// Why a rebuild cannot start yet. `status` shows these messages.
 #[derive(Debug, thiserror::Error)]

@@ -17,9 +17,9 @@ use crate::repair::divergence_check;
 use crate::supervisor::{RetryPolicy, Task};
 
 /// The minimum time before the same mismatches trigger another comparison.
-const COMPARISON_LIFETIME: Duration = Duration::from_secs(60);
+const COMPARISON_LIFETIME: Duration = Duration::from_mins(1);
 /// The delay before repeating a comparison that some member has missed.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_hours(1));
 
 pub(crate) struct SourceCheck {
     local: Arc<LocalMember>,

@@ -35,7 +35,7 @@ use crate::node::Node;
 use crate::state::State;
 use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+const EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
 /// The shortest time between two comparisons of the records with the handlers.
 const COMPARISON_PAUSE: Duration = Duration::from_millis(50);
 

@@ -106,7 +106,7 @@ impl RecordedRequest {
             Ok(response) => match self.context.revocation.as_ref().and_then(|it| it.interruption(response.status())) {
                 Some(cause) => (interrupted(cause).into_response(), Ending::Interrupted(cause)),
                 None => {
-                    let (response, reply) = self.to_reply(self.settled(response).await).await;
+                    let (response, reply) = self.to_reply(self.with_safe_status(response).await).await;
                     (response, Ending::Responded(reply))
                 }
             },
@@ -123,7 +123,7 @@ impl RecordedRequest {
     }
 
     /// Turns a status that invites a repetition into a 504 if the request may have had an effect, before it is stored.
-    async fn settled(&self, response: Response) -> Response {
+    async fn with_safe_status(&self, response: Response) -> Response {
         let status = response.status();
         match &self.context.calls {
             Some(calls) if calls.is_misreported_by(status) => {

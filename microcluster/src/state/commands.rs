@@ -28,7 +28,7 @@ use crate::tasks::TaskLost;
 use crate::users::FirstAdminCredential;
 
 /// How long the caller waits for a join without progress, plus the time for hooks. The join continues after that.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How many hooks a join runs one after the other.
 const HOOKS_MAX: u32 = 6;
 /// The HTTP status when a member keeps its old address.

@@ -146,7 +146,7 @@ impl Connect {
     ///     let restart = |peer: MemberClient| async move {
     ///         peer.client.query::<()>(Method::POST, "/1.0/restart", ()).await
     ///     };
-    ///     state.connect()?.fan_out_in_order(Duration::from_secs(60), restart).await?;
+    ///     state.connect()?.fan_out_in_order(Duration::from_mins(1), restart).await?;
     ///     Ok(())
     /// }
     /// ```

@@ -1,13 +1,10 @@
 //! One process at a time uses a state directory: a daemon, or an offline recovery or repair.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-use rustix::fs::FlockOperation;
-use rustix::io::Errno;
 
 use super::StateDir;
 use super::files::{MODE_SECRET, create_directory, remove_temporary_files};
@@ -52,7 +49,7 @@ impl StateDir {
         // The lock file can be deleted while it is held, and the directory cannot. Some network file systems cannot
         // lock a directory, so other errors leave the decision to the file.
         let directory = File::open(&path).map_err(io)?;
-        if rustix::fs::flock(&directory, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+        if let Err(TryLockError::WouldBlock) = directory.try_lock() {
             return Err(OpenError::Held { path });
         }
         let lock = OpenOptions::new()
@@ -62,10 +59,10 @@ impl StateDir {
             .mode(MODE_SECRET)
             .open(path.join(state_files::LOCK))
             .map_err(io)?;
-        match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+        match lock.try_lock() {
             Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Err(OpenError::Held { path }),
-            Err(errno) => return Err(io(errno.into())),
+            Err(TryLockError::WouldBlock) => return Err(OpenError::Held { path }),
+            Err(TryLockError::Error(error)) => return Err(io(error)),
         }
         let directories = ["truststore", "certificates"].map(|name| path.join(name));
         for directory in &directories {

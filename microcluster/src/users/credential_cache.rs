@@ -22,7 +22,7 @@ const READABLE_MAX: usize = 30;
 const BUILT_IN_GROUPS: [&str; 3] = ["admins", "viewers", "approvers"];
 
 /// How long a request of a user whom the application has authenticated may stay open.
-const EXTERNAL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+const EXTERNAL_LIFETIME: Duration = Duration::from_hours(24);
 
 /// A user of the cluster: a person or client that is not a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 /// Pause after a change, and before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep until the next expiry, because the clock of the machine may be set meanwhile.
-const SLEEP_MAX: Duration = Duration::from_secs(60);
+const SLEEP_MAX: Duration = Duration::from_mins(1);
 
 /// The result of one read of the tables.
 struct Reload {

@@ -91,7 +91,7 @@ mod tests {
     use crate::db::Database;
     use crate::membership::tables::schema;
 
-    const LIFETIME: Duration = Duration::from_secs(60);
+    const LIFETIME: Duration = Duration::from_mins(1);
 
     fn of(text: &str) -> Fingerprint {
         Fingerprint::of_der(text.as_bytes())

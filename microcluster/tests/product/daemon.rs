@@ -1,5 +1,6 @@
 //! Daemons that are used through their sockets: bootstrap, join, removal, restart, and rejected requests.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use microcluster_client::{
     Address, Client, ControlRequest, Empty, Error, Identity, Role, Secret, ServerTrust, SqlRequest, TokenRequest,
 };
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 async fn start(size: usize) -> Cluster {
     Cluster::start(size, |builder| {
@@ -325,7 +326,7 @@ async fn invalid_requests_get_their_status() {
     assert_eq!(status, 409, "the only member");
 
     let second = Daemon::builder(cluster.member(0).dir()).start().await.unwrap_err();
-    assert!(matches!(second, StartError::Held { .. }), "{second}");
+    assert_matches!(second, StartError::Held { .. }, "{second}");
     cluster.member_mut(0).stop().await;
     assert!(!cluster.member(0).dir().join("control.socket").exists(), "the socket is left behind");
 }

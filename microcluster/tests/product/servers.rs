@@ -1,5 +1,6 @@
 //! An application's additional servers: their certificates, their addresses, and when they listen.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,7 +68,7 @@ async fn a_server_presents_its_own_certificate_or_that_of_the_cluster() {
     let (dedicated, shared) = (file(cluster.member(0), "certificates/own.crt"), file(cluster.member(0), "cluster.crt"));
     assert_eq!(name(addresses.own, &dedicated).await.unwrap(), json!("n1"));
     assert_eq!(name(addresses.shared, &shared).await.unwrap(), json!("n1"));
-    assert!(matches!(name(addresses.own, &shared).await, Err(ClientError::Tls { .. })));
+    assert_matches!(name(addresses.own, &shared).await, Err(ClientError::Tls { .. }));
 
     cluster.member_mut(0).stop().await;
     cluster.member_mut(0).start().await;
@@ -260,7 +261,7 @@ async fn a_server_has_its_own_drain_timeout() {
     };
     let cluster = Cluster::start(1, move |builder| {
         let server = Server::listen(before.to_string()).drain_timeout(Duration::from_millis(100)).resources(slow());
-        builder.drain_timeout(Duration::from_secs(60)).server("slow", server)
+        builder.drain_timeout(Duration::from_mins(1)).server("slow", server)
     })
     .await;
     let member = cluster.member(0);
@@ -305,7 +306,7 @@ async fn additions_to_the_core_api_can_respond_on_the_pre_init_address() {
     assert_eq!(missing.code(), Some(404));
     App::new(dir.path()).bootstrap("n1".parse().unwrap(), address_free(), Default::default()).await.unwrap();
     let closed = client.query::<Value>(Method::GET, "/early/name", ()).await.unwrap_err();
-    assert!(matches!(closed, ClientError::Unreachable { .. } | ClientError::Interrupted { .. }), "{closed:?}");
+    assert_matches!(closed, ClientError::Unreachable { .. } | ClientError::Interrupted { .. });
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
 }
@@ -419,7 +420,7 @@ async fn before_bootstrap_only_pre_init_servers_are_open() {
     let own = std::fs::read_to_string(dir.path().join("server.crt")).unwrap();
     assert_eq!(name(addresses.early, &own).await.unwrap(), json!(null));
     for closed in [addresses.own, addresses.shared] {
-        assert!(matches!(name(closed, &own).await, Err(ClientError::Unreachable { .. })));
+        assert_matches!(name(closed, &own).await, Err(ClientError::Unreachable { .. }));
     }
     // A bootstrap that fails because of a taken address opens no server.
     let taken = TcpListener::bind(addresses.shared.socket_addr()).unwrap();
@@ -427,7 +428,7 @@ async fn before_bootstrap_only_pre_init_servers_are_open() {
     let bootstrap = async || app.bootstrap("n1".parse().unwrap(), address_free(), Default::default()).await;
     let rejected = bootstrap().await.unwrap_err();
     assert!(rejected.to_string().contains("shared"), "{rejected}");
-    assert!(matches!(name(addresses.own, &own).await, Err(ClientError::Unreachable { .. })));
+    assert_matches!(name(addresses.own, &own).await, Err(ClientError::Unreachable { .. }));
     drop(taken);
     bootstrap().await.unwrap();
     let shared = std::fs::read_to_string(dir.path().join("cluster.crt")).unwrap();

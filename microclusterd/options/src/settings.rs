@@ -10,7 +10,7 @@ use microcluster_client::Address;
 use crate::Options;
 
 /// How often there is a backup if only the place for backups was given.
-const DAILY: Duration = Duration::from_secs(24 * 3600);
+const DAILY: Duration = Duration::from_hours(24);
 
 impl Options {
     pub(crate) fn apply(self, builder: Builder) -> anyhow::Result<Builder> {

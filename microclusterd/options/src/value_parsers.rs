@@ -20,7 +20,7 @@ pub fn positive(text: &str) -> Result<Duration, String> {
 
 pub(crate) fn log_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text).map_err(|e| e.to_string())?;
-    let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
+    let is_allowed = (Duration::from_millis(100)..=Duration::from_hours(1)).contains(&interval);
     is_allowed.then_some(interval).ok_or_else(|| "the interval must be between 100ms and 1h".into())
 }
 

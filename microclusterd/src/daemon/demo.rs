@@ -64,7 +64,7 @@ fn application(builder: Builder) -> Builder {
             "CREATE TABLE motd (line TEXT NOT NULL)",
             "CREATE TABLE disk (id INTEGER PRIMARY KEY, member TEXT NOT NULL)",
         ])
-        .member_job("motd", ["motd"], Duration::from_secs(60), write_motd)
+        .member_job("motd", ["motd"], Duration::from_mins(1), write_motd)
         .hooks(Welcome)
         .server("demo", Server::core_api().serve_unix().resources(with_peers))
         .server("dedicated", Server::without_address().dedicated_certificate().resources(hello()))

@@ -42,7 +42,7 @@ use programs::programs;
 const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/sqlx-reference/recording.jsonl");
 
 /// Long enough for an overloaded machine.
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 #[tokio::test]
 async fn a_session_on_a_follower_equals_sqlite() {

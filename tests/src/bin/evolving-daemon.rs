@@ -94,7 +94,7 @@ fn add_service(builder: Builder, service: Service) -> Builder {
     let has_tasks = matches!(service, Service::TaskFails | Service::TasksWork);
     let builder = if has_tasks { builder.member_task("format", task).leader_task("drain", task) } else { builder };
     builder
-        .member_job("apply", [""; 0], Duration::from_secs(3600), move |state| run(state, Service::JobFails))
+        .member_job("apply", [""; 0], Duration::from_hours(1), move |state| run(state, Service::JobFails))
         .check("resolver", move |state| run(state, Service::CheckFails))
 }
 

@@ -13,7 +13,7 @@ use microcluster::{
     action,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 struct EmptyHooks;
 

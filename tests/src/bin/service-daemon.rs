@@ -52,7 +52,7 @@ fn application(builder: Builder) -> Builder {
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("program").post(program_run))
         .endpoint(Endpoint::new("closure").post(closure_start));
-    builder.drain_timeout(Duration::from_secs(60)).server("service", Server::core_api().serve_unix().resources(routes))
+    builder.drain_timeout(Duration::from_mins(1)).server("service", Server::core_api().serve_unix().resources(routes))
 }
 
 struct Flush;

@@ -88,7 +88,7 @@ fn hosts_application(builder: Builder) -> Builder {
         Ok(())
     };
     let builder = builder.schema([schema]).hooks(FirstKey).feed("fed", ["fed"]);
-    let builder = builder.member_job("names", ["watched"], Duration::from_secs(3600), read_names);
+    let builder = builder.member_job("names", ["watched"], Duration::from_hours(1), read_names);
     builder.grants_built_in_groups().authenticate(|state, _, request| async move {
         let key = request.headers.get("x-key").and_then(|key| key.to_str().ok()).unwrap_or_default().to_owned();
         let count = state.database()?.execute("UPDATE keys SET uses = uses + 1 WHERE key = ?1", (key,)).await?;

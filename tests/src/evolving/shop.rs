@@ -77,7 +77,7 @@ pub fn application(builder: Builder, shop: Shop) -> Builder {
         .job("periodic", Duration::from_secs(1), async |state| echo(&state, "periodic").await)
         .persistent_job("persistent", Duration::from_secs(2), async |state| echo(&state, "persistent").await)
         .leader_task("watching", echo_changes)
-        .member_job("file", ["pings"], Duration::from_secs(60), echo_to_file)
+        .member_job("file", ["pings"], Duration::from_mins(1), echo_to_file)
         .server("shop", Server::core_api().serve_unix().resources(routes))
 }
 

@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 const PAGE: &str = include_str!("../../../doc/clients.md");
 /// Go may compile its standard library first.
-const DEADLINE: Duration = Duration::from_secs(300);
+const DEADLINE: Duration = Duration::from_mins(5);
 
 #[tokio::test]
 async fn python() {

@@ -1,5 +1,7 @@
 //! `?target=NAME`: a member proxies the request to the named member.
 
+use std::assert_matches;
+
 use cluster_tests::{Caller, Payload, Protocol, Target, TestCluster};
 use serde_json::json;
 
@@ -46,7 +48,7 @@ async fn a_request_is_forwarded_to_the_named_member() {
     cluster.members[2].kill();
     let ask = async || socket.send("GET /core/1.0/daemon/status?target=c3", Payload::none()).await;
     // The first request can still take a pooled connection, and then its outcome is unknown.
-    assert!(matches!(ask().await.status, 503 | 504));
+    assert_matches!(ask().await.status, 503 | 504);
     let message = ask().await.error(503);
     assert!(message.contains(&cluster.members[2].address().to_string()), "{message}");
 }

@@ -184,7 +184,7 @@ async fn only_valid_tokens_and_members_reserve_a_name() {
         client.add_token(&TokenRequest { name: name.parse().unwrap(), expire_after }).await
     };
     let expired = add("c3", Some(Duration::from_nanos(1))).await.unwrap();
-    let good = add("c3", Some(Duration::from_secs(600))).await.unwrap();
+    let good = add("c3", Some(Duration::from_mins(10))).await.unwrap();
     let taken = add("c3", None).await.unwrap_err();
     assert_eq!(taken.code(), Some(409), "{taken}");
     let listed = client.tokens().await.unwrap();

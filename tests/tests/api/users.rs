@@ -297,7 +297,7 @@ async fn kubeconfig_replaces_its_oldest_token_and_a_removal_says_what_it_did() {
     daemon.arguments(["--apiserver", &cluster_tests::address_free().to_string()]);
     let cluster = TestCluster::of(vec![daemon]).await;
     let (daemon, kubectl) = (&cluster.members[0], || UserRequest::token(name("kubectl")));
-    let other = token(daemon, kubectl().expire_after(Duration::from_secs(3600))).await;
+    let other = token(daemon, kubectl().expire_after(Duration::from_hours(1))).await;
     let oldest = token(daemon, kubectl()).await;
     for _ in 2..32 {
         token(daemon, kubectl()).await;

@@ -232,7 +232,7 @@ async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
 #[tokio::test]
 async fn faults_of_the_server_hold_no_write_and_are_reported() {
     let site = Site::new().await;
-    site.s3.store().clock_ahead = Duration::from_secs(3600);
+    site.s3.store().clock_ahead = Duration::from_hours(1);
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
     let daemon = &mut cluster.members[0];
     begin(daemon).await;

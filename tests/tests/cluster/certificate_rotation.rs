@@ -1,5 +1,6 @@
 //! Cluster certificate rotation: under load, while a member is down, and with a CA.
 
+use std::assert_matches;
 use std::fs;
 
 use cluster_tests::{Authority, Daemon, TestCluster, Writers, eventually, microctl, self_signed};
@@ -57,7 +58,7 @@ async fn a_new_certificate_interrupts_no_write() {
     // The open connection still works. A new connection rejects the old certificate.
     assert_eq!(open.cluster_members().await.unwrap().len(), 3);
     let late = cluster.members[0].tls_client(&before).cluster_members().await.unwrap_err();
-    assert!(matches!(late, Error::Tls { .. }), "{late}");
+    assert_matches!(late, Error::Tls { .. }, "{late}");
     assert_eq!(cluster.members[0].tls_client(&cluster.members[1].trust()).cluster_members().await.unwrap().len(), 3);
 
     let joiner = Daemon::start("c4").await;
@@ -157,13 +158,13 @@ async fn clients_can_trust_an_authority() {
     }
     // A certificate of the same authority for another name is rejected.
     let other = ServerTrust::Authority { certificate: authority.pem().to_owned(), name: "other.example".into() };
-    assert!(matches!(member.tls_client(&other).ready().await, Err(Error::Tls { .. })));
+    assert_matches!(member.tls_client(&other).ready().await, Err(Error::Tls { .. }));
     let without = self_signed("cluster.example");
     set(&without).await.unwrap();
     wait_certificate(&cluster, &without).await;
     for member in &cluster.members {
         assert!(!member.dir().join("cluster.ca").exists());
-        assert!(matches!(member.tls_client(&trust).ready().await, Err(Error::Tls { .. })));
+        assert_matches!(member.tls_client(&trust).ready().await, Err(Error::Tls { .. }));
         let remote = App::new(member.dir()).remote_client(cluster.members[0].address()).unwrap();
         assert_eq!(remote.cluster_members().await.unwrap().len(), 2, "the client does not pin the new certificate");
     }

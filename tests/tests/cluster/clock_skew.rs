@@ -94,7 +94,7 @@ async fn the_first_transaction_of_a_joiner_or_a_restarted_member_has_the_cluster
 /// One member is two years ahead, and one is two years behind. What they do counts as if their clocks were right.
 #[tokio::test]
 async fn wrong_clocks_delete_nothing_and_date_nothing() {
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
     const YEARS: i64 = 2 * 365 * 86_400;
     let mut cluster = TestCluster::start(3).await;
     let right = cluster.leader().await;

@@ -1,5 +1,6 @@
 //! An application's own rustls provider.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -30,9 +31,9 @@ async fn an_installed_provider_serves_all_connections() {
 async fn in_its_own_process() {
     // The default provider prefers AES.
     let chacha = ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256;
-    assert!(matches!(install_crypto_provider(provider(&[])), Err(TlsError::Rustls(_))));
+    assert_matches!(install_crypto_provider(provider(&[])), Err(TlsError::Rustls(_)));
     install_crypto_provider(provider(&[chacha])).unwrap();
-    assert!(matches!(install_crypto_provider(provider(&[chacha])), Err(TlsError::ProviderInUse)));
+    assert_matches!(install_crypto_provider(provider(&[chacha])), Err(TlsError::ProviderInUse));
     let usual = Arc::new(provider(ring::ALL_CIPHER_SUITES));
 
     let cluster = Cluster::start(2, |builder| builder).await;

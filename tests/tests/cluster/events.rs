@@ -32,7 +32,7 @@ async fn members_that_come_and_go_are_events() {
     let mut followed = witness.client().follow_events(Some(last)).await.unwrap();
 
     cluster.members[lost].kill();
-    let event = tokio::time::timeout(Duration::from_secs(60), followed.next()).await.unwrap().unwrap();
+    let event = tokio::time::timeout(Duration::from_mins(1), followed.next()).await.unwrap().unwrap();
     assert_eq!(
         (event.kind, event.member.as_deref(), event.number),
         (EventKind::MemberSilent, Some(&*lost_name), last + 1)
@@ -68,7 +68,7 @@ async fn the_events_say_why_another_member_leads() {
     let mut followed = cluster.any().client().follow_events(Some(begun.last().unwrap().number)).await.unwrap();
     let mut events = Vec::new();
     while events.last().is_none_or(|event: &ClusterEvent| event.kind != EventKind::Leader) {
-        events.push(tokio::time::timeout(Duration::from_secs(60), followed.next()).await.unwrap().unwrap());
+        events.push(tokio::time::timeout(Duration::from_mins(1), followed.next()).await.unwrap().unwrap());
     }
     assert_eq!(numbers(&events, EventKind::MemberSilent, &name).len(), 1, "{events:#?}");
 }

@@ -122,7 +122,7 @@ async fn machines_join_after_one_approval() {
 #[tokio::test]
 async fn a_removed_machine_waits_for_a_person() {
     let fleet = Fleet::start().await;
-    let hour = std::time::Duration::from_secs(3600);
+    let hour = std::time::Duration::from_hours(1);
     let request = TicketRequest::new("auto".parse().unwrap()).uses(2).expire_after(hour).approve();
     let mut machine = machine(&fleet.ticket(request).await);
     machine.spawn();

@@ -107,7 +107,7 @@ async fn write(client: Client, ends: Arc<AtomicBool>) -> Vec<Duration> {
 
 /// Waits for as long as a slow machine with thirty daemons needs.
 async fn wait(what: &str, is_so: impl AsyncFn() -> Result<bool, microcluster_client::Error>) {
-    let deadline = Instant::now() + Duration::from_secs(600);
+    let deadline = Instant::now() + Duration::from_mins(10);
     while !matches!(is_so().await, Ok(true)) {
         assert!(Instant::now() < deadline, "{what}: not within ten minutes");
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -1,5 +1,6 @@
 //! Members with full disks: the errors that clients receive, and what `microctl status` reports.
 
+use std::assert_matches;
 use std::fs;
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ async fn members_with_full_disks_leave_the_writes_to_the_one_with_room() {
     let status = microctl(other, &["status"]).await.done();
     assert!(status.starts_with("The cluster is available but"), "{status}");
     let rejected = full.try_sql(INSERT).await.unwrap_err();
-    assert!(matches!(rejected, Error::Status { code: 507, .. }), "{rejected}");
+    assert_matches!(rejected, Error::Status { code: 507, .. }, "{rejected}");
     other.sql(INSERT).await;
     full.sql("DELETE FROM t").await;
 

@@ -1,5 +1,6 @@
 //! `kill -9` of the joining daemon or the leader at random points during a join.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use cluster_tests::{Daemon, Seed, TestCluster, eventually};
@@ -95,7 +96,7 @@ async fn a_join_survives_the_death_of_the_leader_at_a_random_moment() {
         };
         println!("round {round}: killed after {moment:?}: {joined:?}");
         if let Err(e) = joined {
-            assert!(matches!(e.code(), Some(503 | 504)), "round {round}: {e:?}");
+            assert_matches!(e.code(), Some(503 | 504), "round {round}: {e:?}");
             eventually("a retry of the join succeeds", async || match joiner.join(&token).await {
                 Ok(()) => Ok(()),
                 Err(Error::Status { code: 409, message, .. }) if message.contains("already running") => Ok(()),

@@ -1,6 +1,8 @@
 //! Join edge cases: concurrent joins, joins while members are down, old tokens, and names and addresses that are
 //! already in use.
 
+use std::assert_matches;
+
 use cluster_tests::{Daemon, TestCluster};
 use microcluster_client::{Error, Role, TokenRequest};
 use tokio::task::JoinSet;
@@ -39,7 +41,7 @@ async fn only_one_of_two_joiners_with_the_same_token_joins() {
         (Err(e), Ok(())) => (other, one, e),
         other => panic!("{other:?}"),
     };
-    assert!(matches!(error, Error::Status { code: 404 | 409, .. }), "{error:?}");
+    assert_matches!(error, Error::Status { code: 404 | 409, .. });
     loser.is_uninitialised().await.unwrap();
     cluster.members.push(winner);
     cluster.settled(&["c1", "c2"]).await;

@@ -1,5 +1,7 @@
 //! Members whose disks are too small for a committed write.
 
+use std::assert_matches;
+
 use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
 use microcluster_client::Error;
@@ -36,7 +38,7 @@ async fn a_follower_with_a_smaller_disk_stays_up_and_catches_up() {
     assert!(!follower.status().await.unwrap().ready);
     assert_eq!(follower.sql_local(COUNT).await.unwrap(), [[json!(1)]]);
     let rejected = follower.try_sql("DELETE FROM t").await.unwrap_err();
-    assert!(matches!(rejected, Error::Status { code: 507, .. }), "{rejected}");
+    assert_matches!(rejected, Error::Status { code: 507, .. }, "{rejected}");
 
     machines[small].set(Setting::WalBytesMax, 0);
     assert_eq!(eventually("it catches up", async || follower.try_sql(COUNT).await).await, [[json!(3)]]);

@@ -1,6 +1,7 @@
 //! Produces each storage problem, follows the advice of `status` or of the error, and ends with a healthy cluster. The
 //! remedies for full and unresponsive disks are also in `full_disk` and `shortage`.
 
+use std::assert_matches;
 use std::fs;
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ async fn a_full_member_is_backed_up_and_accepts_writes_after_a_deletion() {
     // More than all rows so far. A smaller write may fit into the part of the write-ahead log that they have left.
     let large = format!("INSERT INTO logs VALUES {}", ["(zeroblob(8000000))"; 4].join(", "));
     let error = daemon.try_sql(&large).await.unwrap_err();
-    assert!(matches!(error, Error::Status { code: 507, .. }), "{error}");
+    assert_matches!(error, Error::Status { code: 507, .. }, "{error}");
     assert!(error.to_string().contains("split the request"), "{error}");
     for _ in 0..8 {
         daemon.sql("INSERT INTO logs VALUES (zeroblob(500000))").await;

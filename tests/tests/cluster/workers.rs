@@ -1,5 +1,6 @@
 //! Workers: users that follow the members and renew their own certificates.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ async fn a_worker_renews_its_certificate_while_all_members_are_replaced() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes five minutes"]
 async fn a_worker_with_a_certificate_of_one_minute_runs_for_five() {
-    replace_all_members("1m", Duration::from_secs(300)).await;
+    replace_all_members("1m", Duration::from_mins(5)).await;
 }
 
 async fn replace_all_members(lifetime: &str, duration: Duration) {
@@ -86,7 +87,7 @@ async fn a_worker_survives_a_lost_response_but_not_the_revocation_of_its_first_c
     microctl(daemon, &["users", "revoke", "w1", &first[0].to_string()[..12]]).await.done();
     assert_eq!(daemon.client().users().await.unwrap()[0].credentials, []);
     let rejected = worker.refresh().await.unwrap_err();
-    assert!(matches!(&rejected, WorkerError::Cluster(error) if error.code() == Some(403)), "{rejected}");
+    assert_matches!(&rejected, WorkerError::Cluster(error) if error.code() == Some(403), "{rejected}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,8 @@ mod sdk;
 mod serializability;
 mod workload;
 
+use std::assert_matches;
+
 use cluster_tests::{Network, TestCluster, binary, eventually};
 
 use self::history::{Step, Transaction};
@@ -51,7 +53,7 @@ fn finds_what_is_planted(mut notes: Notes, tables: &Tables) {
     let earlier = tables.lists[&list].iter().copied().take_while(|earlier| *earlier != element).collect();
     notes.history.push(done(acknowledged_at + 1, Step::Read { list, found: earlier }));
     let violations = serializability::violations(&notes.history, &tables.lists);
-    assert!(matches!(violations[..], [serializability::Violation::Cycle(_)]), "a stale read: {violations:?}");
+    assert_matches!(violations[..], [serializability::Violation::Cycle(_)], "a stale read: {violations:?}");
     porcupine::agrees("lists", &notes.history, false);
 
     let name = notes.claims.iter().find(|(.., outcome)| outcome.is_certain()).expect("a name").0;

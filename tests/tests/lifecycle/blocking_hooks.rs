@@ -100,7 +100,7 @@ async fn a_blocked_on_start_is_reported_and_succeeds_late() {
         tokio::time::sleep(TIMEOUT).await;
         drop(release);
         let app = App::new(dir.path());
-        app.ready(Duration::from_secs(60)).await.unwrap();
+        app.ready(Duration::from_mins(1)).await.unwrap();
         app.local_client().shutdown().await.unwrap();
         daemon.join().unwrap();
     }

@@ -73,7 +73,7 @@ async fn thirty_machines_join_and_leave_concurrently() {
 /// an address change. With one voter, no election can roll it back.
 #[tokio::test(flavor = "multi_thread")]
 async fn membership_changes_wait_for_a_long_transaction() {
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     let timeouts = WriteTimeouts::default().queue(Duration::from_secs(3)).idle(minute).execution(minute);
     let (mut cluster, _) = Journal::cluster_with(4, move |_, builder| builder.voters(1).write_timeouts(timeouts)).await;
     let mut tokens = Vec::new();

@@ -20,7 +20,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose
 use crate::lifecycle::journal::{microctl_at, status_shows};
 
 const HEALTHY: &str = "The cluster is healthy.";
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn survey(member: &Member) -> Survey {
     let report = eventually("a report", async || member.client().daemon_status().await).await;

@@ -1,5 +1,7 @@
 //! Daemons that are killed during a join hook. Afterwards, the joining daemon is either a member or able to retry.
 
+use std::assert_matches;
+
 use microcluster::testing::eventually;
 use microcluster::{App, InitConfig};
 use microcluster_client::{Error, MemberStatus, Role};
@@ -35,7 +37,7 @@ async fn a_joiner_killed_in_a_hook_continues_or_can_join_again() {
         cluster.member_mut(2).start().await;
         if !continues {
             let none = app.local_client().cluster_members().await.unwrap_err();
-            assert!(matches!(none, Error::Status { code: 503, .. }), "{hook}: {none}");
+            assert_matches!(none, Error::Status { code: 503, .. }, "{hook}: {none}");
             wait_complete(&cluster.member(0).app(), 2).await;
             app.join(name, address, token, InitConfig::default()).await.unwrap();
         }

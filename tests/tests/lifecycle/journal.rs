@@ -65,7 +65,7 @@ impl Journal {
 
     /// Starts a cluster without heartbeat rounds in which only n1 votes, so that no election can repeat a hook.
     pub async fn cluster_with_fixed_leader(size: usize) -> (Cluster, Journal) {
-        Journal::cluster_with(size, |_, builder| builder.voters(1).heartbeat_interval(Duration::from_secs(3600))).await
+        Journal::cluster_with(size, |_, builder| builder.voters(1).heartbeat_interval(Duration::from_hours(1))).await
     }
 
     /// The hooks of the member with this index.

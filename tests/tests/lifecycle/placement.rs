@@ -126,7 +126,7 @@ async fn the_transfer_outlasts_a_long_transaction() {
     let mut cluster =
         Cluster::start(5, move |builder| builder.heartbeat_interval(NO_HEARTBEATS).extra_response_time(extra)).await;
     join_all(cluster.members().map(names)).await;
-    let (leader, long) = (cluster.leader().await, Duration::from_secs(60));
+    let (leader, long) = (cluster.leader().await, Duration::from_mins(1));
     let database = cluster.member(leader).state().database().unwrap();
     let transaction =
         database.with_timeouts(WriteTimeouts::default().idle(long).execution(long)).begin().await.unwrap();

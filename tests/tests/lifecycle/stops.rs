@@ -12,7 +12,7 @@ use rand::seq::SliceRandom;
 use crate::lifecycle::journal::{Journal, join, names, status_shows, token};
 
 /// An interval with which the failure detector replaces no voter.
-pub const NO_HEARTBEATS: Duration = Duration::from_secs(3600);
+pub const NO_HEARTBEATS: Duration = Duration::from_hours(1);
 
 pub async fn cluster(size: usize) -> Cluster {
     let (cluster, _) = Journal::cluster_with(size, |_, builder| builder.heartbeat_interval(NO_HEARTBEATS)).await;

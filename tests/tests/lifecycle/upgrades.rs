@@ -2,6 +2,7 @@
 
 mod under_load;
 
+use std::assert_matches;
 use std::ops::Index;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,7 +47,7 @@ impl Release {
     fn describe(&self, builder: Builder) -> Builder {
         builder
             // The tests run heartbeats themselves.
-            .heartbeat_interval(Duration::from_secs(3600))
+            .heartbeat_interval(Duration::from_hours(1))
             .drain_timeout(Duration::from_secs(2))
             .schema(self.schema.clone())
             .api_extensions(self.extensions.clone())
@@ -390,7 +391,7 @@ async fn a_member_cannot_be_downgraded_after_the_upgrade() {
     site.stop(1).await;
     site.schema(1, &SCHEMA[..V1]);
     let refused = site.try_start(1).await.map(|_| ()).unwrap_err();
-    assert!(matches!(refused, StartError::TooOld { .. }), "{refused:?}");
+    assert_matches!(refused, StartError::TooOld { .. });
     let said = refused.to_string();
     assert!(said.contains(&format!("schema {V1},")) && said.contains(&format!("schema {V2},")), "{said}");
     assert!(!site[1].dir().join("control.socket").exists());
@@ -478,7 +479,7 @@ async fn an_api_extension_can_be_removed_only_before_all_members_have_it() {
     site.stop(0).await;
     site.extensions(0, &["history"]);
     let refused = site.try_start(0).await.map(|_| ()).unwrap_err();
-    assert!(matches!(refused, StartError::TooOld { .. }), "{refused:?}");
+    assert_matches!(refused, StartError::TooOld { .. });
     let said = refused.to_string();
     let counts = [fewer.len() + 1, more.len()].map(|count| format!("{count} API extensions"));
     assert!(counts.iter().all(|count| said.contains(count)), "{said}");

@@ -82,5 +82,5 @@ async fn send(client: Client, number: u32) -> Result<Value, Error> {
         0 => (format!("/target/orders/{number}"), json!([Step::Write])),
         _ => ("/target/notes".to_owned(), json!([number, 0])),
     };
-    client.once().deadline(Duration::from_secs(600)).query(Method::POST, &path, body).await
+    client.once().deadline(Duration::from_mins(10)).query(Method::POST, &path, body).await
 }

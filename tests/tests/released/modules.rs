@@ -26,7 +26,7 @@ async fn a_cluster_of_4ca4af6_gets_a_module() {
         .api_extensions(["kv"])
         .module(labels);
     let handle = handle.start().await.unwrap();
-    microcluster::App::new(unpacked.path().join("state/kv")).ready(Duration::from_secs(60)).await.unwrap();
+    microcluster::App::new(unpacked.path().join("state/kv")).ready(Duration::from_mins(1)).await.unwrap();
     let database = handle.state().database().unwrap();
     let sql = "SELECT name || (SELECT count(*) FROM new_notes) FROM labels";
     let labels: Vec<String> = database.query(Consistency::Linearizable, sql, (), |row| row.get(0)).await.unwrap();

@@ -1,5 +1,6 @@
 //! `App`: the operations that an application's CLI can request from a daemon.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster_tests::untrusted;
@@ -7,7 +8,7 @@ use microcluster::testing::{Cluster, eventually};
 use microcluster::{App, AppError, Daemon, RecoverError};
 use microcluster_client::{Error, Identity, Role};
 
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn code(error: &AppError) -> Option<u16> {
     match error {
@@ -32,7 +33,7 @@ async fn a_cluster_can_be_managed_through_app() {
     assert!(members.iter().all(|member| member.role == Role::Voter), "{members:?}");
 
     // A token that one member issues can be listed and revoked on the other.
-    let token = app.new_join_token("n3".parse().unwrap(), Some(Duration::from_secs(3600))).await.unwrap();
+    let token = app.new_join_token("n3".parse().unwrap(), Some(Duration::from_hours(1))).await.unwrap();
     let tokens = other.list_join_tokens().await.unwrap();
     assert_eq!(tokens.iter().map(|token| token.name.as_str()).collect::<Vec<_>>(), ["n3"]);
     assert!(!token.expose().is_empty() && !tokens[0].token.expose().is_empty());
@@ -51,12 +52,12 @@ async fn a_cluster_can_be_managed_through_app() {
     assert_eq!(unknown.cluster_members().await.unwrap_err().code(), Some(403));
     let own = std::fs::read_to_string(one.dir().join("server.crt")).unwrap();
     let wrong = app.remote_client_with_certificate(two.address(), None, &own).unwrap();
-    assert!(matches!(wrong.status().await, Err(Error::Tls { .. })), "a wrong server certificate was accepted");
+    assert_matches!(wrong.status().await, Err(Error::Tls { .. }), "a wrong server certificate was accepted");
     let garbage = app.remote_client_with_certificate(two.address(), None, "garbage").unwrap_err();
-    assert!(matches!(garbage, AppError::File { .. }), "{garbage:?}");
+    assert_matches!(garbage, AppError::File { .. });
     let keyless = Identity::new(own, "garbage".to_owned());
     let garbage = app.remote_client_with_certificate(two.address(), Some(&keyless), &certificate).unwrap_err();
-    assert!(matches!(garbage, AppError::Client(Error::Tls { .. })), "{garbage:?}");
+    assert_matches!(garbage, AppError::Client(Error::Tls { .. }));
 
     // The member that is to be removed gets the request.
     assert_eq!(code(&app.remove_member(&"n9".parse().unwrap(), false).await.unwrap_err()), Some(404));
@@ -79,11 +80,11 @@ async fn app_reports_a_daemon_that_is_down_or_no_member() {
     let dir = tempfile::tempdir().unwrap();
     let app = App::new(dir.path());
     let down = app.ready(Duration::from_millis(100)).await.unwrap_err();
-    assert!(matches!(down, AppError::Client(Error::Unreachable { .. })), "{down:?}");
+    assert_matches!(down, AppError::Client(Error::Unreachable { .. }));
     let daemon = Daemon::builder(dir.path()).start().await.unwrap();
     app.ready(READY_TIMEOUT).await.unwrap();
     assert_eq!(app.status().await.unwrap().address, None);
-    assert!(matches!(app.local_members().await, Err(RecoverError::NotMember { .. })));
+    assert_matches!(app.local_members().await, Err(RecoverError::NotMember { .. }));
     let nobody = app.remote_client("127.0.0.1:9000".parse().unwrap()).unwrap_err();
     let text = nobody.to_string();
     assert!(matches!(nobody, AppError::File { .. }) && text.contains("is this daemon a member?"), "{text}");

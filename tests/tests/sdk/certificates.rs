@@ -11,6 +11,7 @@ mod matrix;
 mod remotes;
 mod servers;
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -65,7 +66,7 @@ async fn curl_accepts(address: impl std::fmt::Display, trusted: &str) -> bool {
     const NOT_VERIFIED: i32 = 60;
     let curl =
         trusting(trusted, &format!("curl -q -sS --noproxy * --cacert trusted.pem https://{address}/hello")).await;
-    assert!(matches!(curl.code, Some(0 | NOT_VERIFIED)), "{curl:?}");
+    assert_matches!(curl.code, Some(0 | NOT_VERIFIED), "{curl:?}");
     curl.code == Some(0)
 }
 

@@ -1,5 +1,6 @@
 //! Requests from a handler to other members.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster_tests::DEADLINE;
@@ -82,7 +83,7 @@ async fn a_targeted_request_runs_on_its_member_or_fails() {
     let undone = client.on_member("n9".parse().unwrap()).restore_replaced().await;
     assert!(undone.unwrap_err().to_string().contains("no member named n9"));
     for path in ["/1.0/keys/a#1", "/1.0/keys/a?target=n1"] {
-        assert!(matches!(client.query::<String>(Method::GET, path, ()).await, Err(Error::Request { .. })), "{path}");
+        assert_matches!(client.query::<String>(Method::GET, path, ()).await, Err(Error::Request { .. }), "{path}");
     }
 }
 
@@ -108,7 +109,7 @@ async fn a_member_that_hangs_costs_a_fan_out_only_its_timeout() {
         |peer: MemberClient| async move { peer.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await };
     let responses = connect.fan_out(timeout, query).await;
     assert_eq!(responses.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["n2", "n3"]);
-    assert!(matches!(&responses[0].1, Err(Error::Timeout { after, .. }) if *after == timeout), "{:?}", responses[0].1);
+    assert_matches!(&responses[0].1, Err(Error::Timeout { after, .. }) if *after == timeout, "{:?}", responses[0].1);
     assert_eq!(*responses[1].1.as_ref().unwrap(), ["n3"], "the query was not marked as a fan-out");
     cluster.member_mut(1).resume();
 }

@@ -31,7 +31,7 @@ async fn read_to(client: &Client, path: &str, end: &str) -> String {
     assert_eq!((head.status.as_u16(), &head.headers["content-type"]), (200, &"text/event-stream".parse().unwrap()));
     let mut text = String::new();
     while !text.ends_with(end) {
-        let frame = tokio::time::timeout(Duration::from_secs(60), body.frame()).await;
+        let frame = tokio::time::timeout(Duration::from_mins(1), body.frame()).await;
         let frame = frame.unwrap_or_else(|_| panic!("{end:?} does not come after {text}")).unwrap().unwrap();
         text.push_str(std::str::from_utf8(&frame.into_data().unwrap()).unwrap());
     }
@@ -124,7 +124,7 @@ async fn a_change_that_a_feed_cannot_follow_is_rejected_and_has_a_way_back() {
     cluster.member_mut(0).start().await;
     let client = cluster.member(0).client();
     eventually("the index can be dropped", async || client.sql(&SqlRequest::new("DROP INDEX lower_names")).await).await;
-    cluster.member(0).app().ready(Duration::from_secs(60)).await.unwrap();
+    cluster.member(0).app().ready(Duration::from_mins(1)).await.unwrap();
     add(&cluster, 0, "h2").await;
 }
 
@@ -151,7 +151,7 @@ async fn a_feed_follows_the_columns_of_its_tables() {
             cluster.member_mut(place).start().await;
         }
         for member in cluster.members() {
-            member.app().ready(Duration::from_secs(60)).await.unwrap();
+            member.app().ready(Duration::from_mins(1)).await.unwrap();
         }
         let state = cluster.member(1).state().clone();
         let name = format!("new{release}");
@@ -194,7 +194,7 @@ async fn a_table_that_leaves_its_feed_is_not_sent_even_without_a_migration() {
     TABLES.store(1, Ordering::Relaxed);
     cluster.member_mut(0).stop().await;
     cluster.member_mut(0).start().await;
-    cluster.member(0).app().ready(Duration::from_secs(60)).await.unwrap();
+    cluster.member(0).app().ready(Duration::from_mins(1)).await.unwrap();
     cluster.member(0).app().sql("INSERT INTO accounts VALUES (4711)").await.unwrap();
     add(&cluster, 0, "h1").await;
     let change = cluster.member(0).state().feed_after("inventory", 0).await.unwrap().next().await.unwrap();

@@ -1,5 +1,6 @@
 //! Sequences of steps that work with the Go daemon, and the state that they leave.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -60,11 +61,11 @@ async fn a_start_waits_only_for_a_daemon_that_is_stopping() {
         }
     }
     let (dir, may_stop) = (tempfile::tempdir().unwrap(), Arc::<Notify>::default());
-    let (app, builder) = (App::new(dir.path()), || Daemon::builder(dir.path()).drain_timeout(Duration::from_secs(600)));
+    let (app, builder) = (App::new(dir.path()), || Daemon::builder(dir.path()).drain_timeout(Duration::from_mins(10)));
     let first = builder().hooks(SlowStop(may_stop.clone())).start().await.unwrap();
     app.ready(Duration::from_secs(30)).await.unwrap();
     let second = tokio::time::timeout(Duration::from_secs(30), builder().start()).await.unwrap();
-    assert!(matches!(second, Err(StartError::Held { .. })), "{second:?}");
+    assert_matches!(second, Err(StartError::Held { .. }));
 
     app.local_client().shutdown().await.unwrap();
     let mut next = Box::pin(builder().start());

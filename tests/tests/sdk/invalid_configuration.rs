@@ -1,5 +1,6 @@
 //! Invalid daemon definitions, which are rejected at startup before any listener is opened.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use microcluster::testing::address_free;
@@ -25,7 +26,7 @@ async fn refused(describe: impl FnOnce(Builder) -> Builder) -> StartError {
 #[tokio::test]
 async fn conflicting_routes_are_rejected_with_both_names() {
     let core = refused(|builder| builder.server("a", Server::core_api().resources(at("core/1.0", "x")))).await;
-    assert!(matches!(&core, StartError::Description { reason } if reason.contains("/core/1.0/x")), "{core}");
+    assert_matches!(&core, StartError::Description { reason } if reason.contains("/core/1.0/x"), "{core}");
     let twice = refused(|builder| {
         let (one, other) = (at("1.0", "x/{y}"), at("1.0", "x/{z}"));
         builder.server("a", Server::core_api().resources(one)).server("b", Server::core_api().resources(other))

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::jobs::{status, transfer_jobs};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// What each run has learned about its predecessor.
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! A job runs on one member at a time, even while leaders change, stop or are partitioned.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -124,8 +125,8 @@ async fn a_member_behind_a_partition_cannot_write_after_its_successor_has_begun(
         other => Err(format!("{other:?}")),
     })
     .await;
-    assert!(matches!(old.batch(vec![Statement::new(insert)]).await, Err(Error::Fenced { .. })));
-    assert!(matches!(old.local_transaction(move |tx| tx.execute(insert, ())).await, Err(Error::Fenced { .. })));
+    assert_matches!(old.batch(vec![Statement::new(insert)]).await, Err(Error::Fenced { .. }));
+    assert_matches!(old.local_transaction(move |tx| tx.execute(insert, ())).await, Err(Error::Fenced { .. }));
     new.execute("INSERT INTO t VALUES ('new')", ()).await.unwrap();
     let rows = new.query(Consistency::Linearizable, "SELECT a FROM t", (), |row| row.get::<_, String>(0));
     assert_eq!(rows.await.unwrap(), ["before", "new"]);
@@ -257,7 +258,7 @@ async fn a_member_that_serves_runs_the_jobs_while_an_upgrade_waits() {
     cluster.member_mut(2).stop().await;
     cluster.member_mut(2).start().await;
     for member in cluster.members() {
-        member.app().ready(Duration::from_secs(60)).await.unwrap();
+        member.app().ready(Duration::from_mins(1)).await.unwrap();
     }
     eventually("a member runs the job after the upgrade", async || {
         runs(cluster.member(0)).await.pop().filter(|last| last.1 > generation).ok_or("not yet")

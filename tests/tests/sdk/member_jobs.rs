@@ -13,8 +13,8 @@ use microcluster::{Builder, Daemon, Error, Result, State};
 
 const HOSTS: &str = "CREATE TABLE hosts (name TEXT PRIMARY KEY) STRICT";
 /// So long that only changes cause runs.
-pub(super) const NEVER: Duration = Duration::from_secs(30 * 86_400);
-pub(super) const DEADLINE: Duration = Duration::from_secs(60);
+pub(super) const NEVER: Duration = Duration::from_hours(30 * 24);
+pub(super) const DEADLINE: Duration = Duration::from_mins(1);
 
 fn product(builder: Builder) -> Builder {
     builder.schema([HOSTS]).member_job("hosts", ["hosts"], NEVER, render)

@@ -66,7 +66,7 @@ impl Fixture {
                 .memory_budget(BUDGET)
                 .schema(["CREATE TABLE t (a)"])
                 .server("app", Server::core_api().serve_unix().resources(resources))
-                .module(Hrana::new().stream_timeout(Duration::from_secs(600)))
+                .module(Hrana::new().stream_timeout(Duration::from_mins(10)))
                 .module(ApiServer::new().listen(kubernetes.to_string()))
         })
         .await;

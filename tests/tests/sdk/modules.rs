@@ -11,7 +11,7 @@ use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Builder, Daemon, Endpoint, Hooks, Json, Module, Resources, Result, Server, Shared, State};
 
 /// How long a member may take to be ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A library that keeps a list of machines.
 struct Inventory {

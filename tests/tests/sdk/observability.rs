@@ -43,7 +43,7 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
         builder
             .schema(["CREATE TABLE hosts (name TEXT PRIMARY KEY, status TEXT)"])
             .server("rack", Server::core_api().serve_unix().resources(asked))
-            .backups(BackupSchedule::every(Duration::from_secs(3_600)))
+            .backups(BackupSchedule::every(Duration::from_hours(1)))
             .measure(measure)
             .module(broken)
             .module(Module::new("more").measure(async |_, metrics| {

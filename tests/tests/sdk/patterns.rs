@@ -90,7 +90,7 @@ async fn a_worker_is_present_until_its_user_is_removed() {
         .await;
         member.client().remove_user(&name).await.unwrap();
     };
-    let (stopped, ()) = tokio::join!(timeout(Duration::from_secs(60), worker::work(dir.path(), &invitation)), remove);
+    let (stopped, ()) = tokio::join!(timeout(Duration::from_mins(1), worker::work(dir.path(), &invitation)), remove);
     let error = stopped.unwrap().unwrap_err().to_string();
     assert!(error.contains("no member or user"), "{error}");
 }

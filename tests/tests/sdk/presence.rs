@@ -17,7 +17,7 @@ async fn absent(state: State, name: String) -> Result<()> {
 
 fn product(builder: Builder) -> Builder {
     // Nothing but beats, so that the log shows what these write.
-    let builder = builder.heartbeat_interval(Duration::from_secs(3600));
+    let builder = builder.heartbeat_interval(Duration::from_hours(1));
     builder.schema(["CREATE TABLE absent (name TEXT)"]).on_absent("agents", absent)
 }
 
@@ -97,7 +97,7 @@ async fn an_absence_is_reported_again_after_a_beat_during_its_handler_or_after_a
     let agents = cluster.member(0).state().presence("agents");
     agents.beat("a", Duration::from_secs(1)).await.unwrap();
     for number in 0..3 {
-        assert_eq!(tokio::time::timeout(Duration::from_secs(60), called.recv()).await, Ok(Some(number)));
+        assert_eq!(tokio::time::timeout(Duration::from_mins(1), called.recv()).await, Ok(Some(number)));
     }
     eventually("the name is removed", async || agents.list().await.unwrap().pop().map_or(Ok(()), Err)).await;
 }
@@ -108,11 +108,11 @@ async fn only_the_first_beat_is_in_the_log() {
     let follower = cluster.member(1 - cluster.leader().await).state();
     let agents = follower.presence("agents");
     eventually("beats write nothing", async || {
-        agents.beat("a", Duration::from_secs(60)).await.map_err(|e| e.to_string())?;
+        agents.beat("a", Duration::from_mins(1)).await.map_err(|e| e.to_string())?;
         let index = || follower.database().unwrap().status().last_log_index;
         let before = index();
         for _ in 0..100 {
-            agents.beat("a", Duration::from_secs(60)).await.unwrap();
+            agents.beat("a", Duration::from_mins(1)).await.unwrap();
         }
         if index() == before { Ok(()) } else { Err(format!("{before} {}", index())) }
     })

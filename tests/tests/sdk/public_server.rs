@@ -17,7 +17,7 @@ fn product(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("download").get(download));
     let server = || Server::listen(address_free().to_string()).resources(resources.clone());
     builder
-        .server("asks", server().drain_timeout(Duration::from_secs(3600)))
+        .server("asks", server().drain_timeout(Duration::from_hours(1)))
         .server("quiet", server().without_client_certificates())
 }
 

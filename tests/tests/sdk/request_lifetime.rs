@@ -119,7 +119,7 @@ fn resources(started: mpsc::UnboundedSender<PausedHandler>) -> Resources {
     Resources::at("1.0")
         .access(Access::Open)
         .endpoint(Endpoint::new("pause").get(pause()).post(pause()).put(pause()).patch(pause()).delete(pause()))
-        .endpoint(Endpoint::new("own-timeout").post(action(pause()).timeout(Duration::from_secs(3600))))
+        .endpoint(Endpoint::new("own-timeout").post(action(pause()).timeout(Duration::from_hours(1))))
         .endpoint(Endpoint::new("stream").get(endless))
         .endpoint(Endpoint::new("socket").get(socket))
         .mount("router", service(Router::new().route("/pause", routing::post(pause()))))

@@ -1,5 +1,7 @@
 //! Responses without the JSON envelope, and what handlers can read about their daemon.
 
+use std::assert_matches;
+
 use futures_util::stream;
 use http::Method;
 use http_body_util::BodyExt;
@@ -50,7 +52,7 @@ async fn a_stream_that_fails_does_not_look_complete() {
     // An error before the first bytes ends the connection instead of the body.
     match client.query_raw(Method::GET, "/1.0/numbers/3/badly", "").await {
         Ok(begun) => assert!(begun.into_body().collect().await.is_err(), "the answer looks complete"),
-        Err(error) => assert!(matches!(error, Error::Interrupted { .. }), "{error:?}"),
+        Err(error) => assert_matches!(error, Error::Interrupted { .. }),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Graceful shutdown: which requests the daemon still accepts, how it closes open responses, and how it notifies the
 //! application's tasks.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -174,7 +175,7 @@ async fn rest(reply: microcluster_client::RawResponse) -> std::result::Result<By
 
 #[tokio::test]
 async fn endless_responses_end_cleanly_when_the_daemon_stops() {
-    let drain = Duration::from_secs(60);
+    let drain = Duration::from_mins(1);
     let mut cluster = Cluster::start(1, move |builder| long(builder, drain, Arc::new(Semaphore::new(0)))).await;
     let member = cluster.member(0);
     let mut open = Vec::new();
@@ -220,7 +221,7 @@ async fn a_stop_interrupts_long_responses_after_the_drain_timeout() {
     }
     for reply in asked {
         let rejected = reply.await.unwrap().unwrap_err();
-        assert!(matches!(rejected.code(), Some(503 | 504)), "the connection ended without an answer: {rejected:?}");
+        assert_matches!(rejected.code(), Some(503 | 504), "the connection ended without an answer: {rejected:?}");
     }
 }
 

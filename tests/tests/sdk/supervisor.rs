@@ -18,7 +18,7 @@ use super::member_jobs::reports;
 
 const NOTES: &str = "CREATE TABLE notes (number INTEGER PRIMARY KEY, at INTEGER, text TEXT)";
 const INSERT: &str = "INSERT INTO notes (at, text) VALUES (unixepoch() * 1000, 'a')";
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 /// The tasks of a running member that cannot restart. All others must.
 const CRITICAL: [&str; 14] = [
     "apply failure",
@@ -142,7 +142,7 @@ async fn the_tasks_of_optional_features_restart_after_a_panic() {
         .schema([NOTES])
         .import(imported, 1)
         .bootstrap(file("bootstrap.yaml", format!("name: n1\naddress: localhost:{port}")))
-        .backups(BackupSchedule::every(Duration::from_secs(3600)))
+        .backups(BackupSchedule::every(Duration::from_hours(1)))
         .issuers(
             Issuers::read(file("issuers.yaml", format!("- name: a\n  url: {url}\n  audience: a\n  require: {{}}")))
                 .unwrap(),
@@ -324,7 +324,7 @@ impl<const IS_ESSENTIAL: bool> Periodic for Recorder<IS_ESSENTIAL> {
     };
 
     fn period(&self) -> Period {
-        Period::After(Duration::from_secs(600))
+        Period::After(Duration::from_mins(10))
     }
 
     async fn triggered(&mut self) -> bool {

@@ -1,5 +1,6 @@
 //! The test kit for applications: killing, pausing and partitioning members, and bringing them back.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use microcluster::db::{Consistency, Error, rusqlite};
@@ -51,7 +52,7 @@ async fn a_leader_behind_a_partition_is_replaced_and_catches_up() {
     let alone = cluster.member(leader);
     let rejected = write(alone, 3).await.expect_err("a write without a quorum fails");
     // The outcome is unknown if the leader accepted the write before it noticed the partition.
-    assert!(matches!(rejected, Error::NoQuorum { .. } | Error::OutcomeUnknown { .. }), "{rejected:?}");
+    assert_matches!(rejected, Error::NoQuorum { .. } | Error::OutcomeUnknown { .. });
     assert_eq!(local_count(alone).await, 1, "local reads must still work");
     cluster.heal();
     let back = cluster.member(leader);

@@ -34,7 +34,7 @@ fn product(builder: Builder) -> Builder {
         Ok(state.connect()?.member("n1")?.client.query(Method::POST, "/1.0/own-429", [(); 0]).await?)
     };
     let beat = async |state: State, steps| {
-        state.presence("agents").beat("a", Duration::from_secs(60)).await?;
+        state.presence("agents").beat("a", Duration::from_mins(1)).await?;
         steps_then_503(state, steps).await
     };
     let late = async |state, steps| {

@@ -8,6 +8,7 @@ mod own_keys;
 mod signing_key;
 mod writing_checks;
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -161,7 +162,7 @@ async fn streams_and_websockets_end_with_the_credential() {
     }
     let [download, watch] = &mut streams[..] else { panic!("there are two") };
     let ended = tokio::time::timeout(ENDED, download.frame()).await.expect("the download ends");
-    assert!(matches!(ended, Some(Err(_))), "a part of an answer does not look like all of it");
+    assert_matches!(ended, Some(Err(_)), "a part of an answer does not look like all of it");
     let rest = tokio::time::timeout(ENDED, watch.collect()).await.expect("the watch ends");
     assert_eq!(rest.unwrap().to_bytes(), "", "a watch ends as a whole");
 }

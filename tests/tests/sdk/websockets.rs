@@ -1,5 +1,6 @@
 //! An application's WebSockets: over the control socket, over TLS, to another member, and during shutdown.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use microcluster::axum::extract::ws;
@@ -133,7 +134,7 @@ async fn a_rejected_websocket_names_the_reason() {
         "{missing:?}"
     );
     let plain = client.query::<()>(http::Method::GET, "/1.0/echo", ()).await.unwrap_err();
-    assert!(matches!(plain.code(), Some(400..=426)), "{plain:?}");
+    assert_matches!(plain.code(), Some(400..=426), "{plain:?}");
 }
 
 #[tokio::test]
@@ -144,7 +145,7 @@ async fn a_message_over_the_limit_ends_the_websocket() {
     assert_eq!(socket.next().await.unwrap().unwrap(), Message::text("100"));
     socket.send(Message::text("x".repeat(101))).await.unwrap();
     let next = tokio::time::timeout(Duration::from_secs(30), socket.next()).await.expect("the websocket ends");
-    assert!(matches!(next, None | Some(Err(_) | Ok(Message::Close(_)))), "{next:?}");
+    assert_matches!(next, None | Some(Err(_) | Ok(Message::Close(_))));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use super::advice::{Followed, Reaction};
 use super::site::Site;
 
 /// After this long, the state has no way out.
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+const TIME_LIMIT: Duration = Duration::from_mins(2);
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 

@@ -41,7 +41,7 @@ async fn every_hook_logs_when_it_runs() {
     };
     let ((mut one, first, first_log), (mut two, second, second_log)) = (start("one"), start("two"));
     for app in [&first, &second] {
-        app.ready(Duration::from_secs(60)).await.unwrap();
+        app.ready(Duration::from_mins(1)).await.unwrap();
     }
     first.bootstrap("x1".parse().unwrap(), address_free(), Default::default()).await.unwrap();
     let token = first.new_join_token("x2".parse().unwrap(), None).await.unwrap();

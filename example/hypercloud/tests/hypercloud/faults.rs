@@ -1,5 +1,7 @@
 //! Requests that crashed the original server. This daemon must respond and keep running.
 
+use std::assert_matches;
+
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use microcluster_apiserver::Kube as _;
@@ -62,5 +64,5 @@ async fn an_empty_body() {
     for (path, expected) in [("/namespace", 405), ("/alert", 400), ("/metering", 400)] {
         assert_eq!(ask(&client, "POST", path, "").await.0, expected, "{path}");
     }
-    assert!(matches!(get(&client, "/version").await, Value::Array(_)));
+    assert_matches!(get(&client, "/version").await, Value::Array(_));
 }

@@ -11,7 +11,7 @@ use microcluster::client::{Change, Client, Empty};
 use microclusterd::cli::{self, Merged, Output};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-const DRAIN_DEADLINE: Duration = Duration::from_secs(12 * 3600);
+const DRAIN_DEADLINE: Duration = Duration::from_hours(12);
 
 /// Manage a machine inventory and its cluster
 #[derive(Parser)]

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 /// Followers on one HTTP/2 connection, and connections.
 const FOLLOWERS: usize = 250;
 const CONNECTIONS: usize = 40;
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A member in a process of its own, so that its memory is its own.
 struct Member {

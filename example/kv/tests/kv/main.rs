@@ -3,6 +3,8 @@
 
 mod programs;
 
+use std::assert_matches;
+
 use http::Method;
 use kv::{CREATED, Item, Put};
 use microcluster::axum::body::{Body, to_bytes};
@@ -102,8 +104,8 @@ async fn bad_requests_say_what_was_wrong() {
         let error = client.query::<Value>(Method::PUT, "/1.0/kv/k", body).await.unwrap_err();
         (error.code().unwrap(), error.to_string())
     };
-    assert!(matches!(rejected(json!({})).await, (400, message) if message.contains("value")));
-    assert!(matches!(rejected(json!({"value": 7})).await, (400, message) if message.contains("value")));
+    assert_matches!(rejected(json!({})).await, (400, message) if message.contains("value"));
+    assert_matches!(rejected(json!({"value": 7})).await, (400, message) if message.contains("value"));
     assert_eq!(rejected(json!({"value": "x".repeat(70_000)})).await.0, 413);
     let long = "k".repeat(2000);
     assert_eq!(put(&client, &long, "v", None).await.unwrap_err().code(), Some(400));

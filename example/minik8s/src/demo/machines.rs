@@ -12,7 +12,7 @@ use microcluster::client::{Address, Client, ControlRequest, Name, TokenRequest};
 
 use crate::process::Process;
 
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The members and the nodes that run.
 pub(super) struct Machines {

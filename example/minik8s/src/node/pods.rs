@@ -22,7 +22,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the load of a pod is reported. Other changes are reported immediately.
 const LOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause before a container begins again.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// The pods that run here, by their ids.
 pub(super) struct Pods {

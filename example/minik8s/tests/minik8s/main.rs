@@ -24,7 +24,7 @@ fn product(settings: Settings) -> impl Fn(Builder) -> Builder + Send + Sync + 's
 }
 
 fn settings() -> Settings {
-    Settings { data_as_text: false, node_timeout: Duration::from_secs(60) }
+    Settings { data_as_text: false, node_timeout: Duration::from_mins(1) }
 }
 
 /// The code of a response, and its body; null without one.

@@ -35,7 +35,7 @@ const NAMESPACE_TIME: Duration = Duration::from_secs(1);
 /// The shortest time between two reads of the host's CAs, because any unknown certificate causes one.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 /// The shortest time between two warnings about a rejected front proxy, because any client can cause one.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// The groups of the reviews, which have no stored kinds.
 const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io"];
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use data_encoding::HEXLOWER;
 use microcluster::State;
 use microcluster::changes::Kept;
 use serde_json::Value;
@@ -56,8 +57,7 @@ impl ApplicationKinds {
     pub fn of(state: &State, kept: Kept) -> ApplicationKinds {
         let kinds = state.parts::<Kinds>();
         let definitions = kinds.iter().flat_map(|kinds| &kinds.definitions).map(|definition| {
-            let digest = Sha256::digest(definition["spec"].to_string());
-            let digest = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digest = HEXLOWER.encode(&Sha256::digest(definition["spec"].to_string()));
             let own = Own { definition: definition.clone(), digest, is_provided: AtomicBool::new(false) };
             (name(definition).to_owned(), own)
         });

@@ -55,9 +55,9 @@ const REJECTED_FACTOR: usize = 64;
 /// How often the members are asked again whether they have the definitions of a new release.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often old events are deleted.
-const EVENTS_INTERVAL: Duration = Duration::from_secs(60);
+const EVENTS_INTERVAL: Duration = Duration::from_mins(1);
 /// How often an aggregated server deletes its unused namespaces.
-const NAMESPACES_INTERVAL: Duration = Duration::from_secs(60);
+const NAMESPACES_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A Kubernetes-compatible API server that stores its objects in the replicated database.
 ///

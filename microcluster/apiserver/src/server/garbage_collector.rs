@@ -173,7 +173,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The pause is at least this many times as long as the last look, whose cost grows with the queue.
 const PAUSE_FACTOR: u32 = 4;
 /// The delay after a failure with one object. Others are collected meanwhile.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
 /// When to look again at the objects that have failed, and their backoffs, by their uids.
 #[derive(Default)]

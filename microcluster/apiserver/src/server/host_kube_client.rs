@@ -19,7 +19,7 @@ use crate::server::auth_filter::AuthFilter;
 /// Longer than the minute after which Kubernetes gives a request up.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 /// Detects a dead connection. It is longer than the 295 s that `kube` allows for a watch.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Creates `kube` clients for the Kubernetes cluster behind which an [aggregated](crate::ApiServer::aggregated) API
 /// server runs, so that the application's controllers can watch and change the host's objects.

@@ -124,7 +124,7 @@ impl Permissions {
 
 impl Allowed {
     fn note(self: &Arc<Self>, user: &Requester, action: Action) {
-        let Some(request) = self.request.upgrade().filter(|request| !request.is_settled()) else { return };
+        let Some(request) = self.request.upgrade().filter(|request| !request.has_passed_barrier()) else { return };
         let mut last = self.batch.lock();
         if let Some(batch) = last.upgrade() {
             return batch.actions.lock().push((user.clone(), action));

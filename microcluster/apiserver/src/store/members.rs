@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for one member's response.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A certificate is valid since a day before it was made, because clocks differ.
-const VALID_BEFORE: Duration = Duration::from_secs(24 * 3600);
+const VALID_BEFORE: Duration = Duration::from_hours(24);
 
 /// Asks the members.
 #[derive(Debug, Default)]

@@ -25,9 +25,9 @@ pub(crate) use controller::provide_defaults;
 /// The programs that a token is for, if the client names none: this server.
 const AUDIENCE: &str = "microcluster";
 /// How long a token is valid.
-const TIME_DEFAULT: Duration = Duration::from_secs(3600);
-const TIME_MIN: Duration = Duration::from_secs(600);
-const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const TIME_DEFAULT: Duration = Duration::from_hours(1);
+const TIME_MIN: Duration = Duration::from_mins(10);
+const TIME_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 /// By how many seconds the clocks of two members may differ.
 const CLOCKS_DIFFER: i64 = 60;
 /// The length of the prefix that distinguishes a signing key from its successor.

@@ -30,8 +30,8 @@ use crate::wire::{memory, offload, protobuf};
 use changed_object::{ChangedObject, convert_together};
 
 /// The longest time that a client can ask for.
-const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
-const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+const TIMEOUT_MAX: Duration = Duration::from_hours(24);
+const BOOKMARK_INTERVAL: Duration = Duration::from_mins(1);
 /// Approximate maximum size of a batch of pending changes, including their previous objects.
 const BATCH_BYTES: u64 = 64 << 10;
 /// Only a webhook can tell which watch a change is for, so each call wakes them all. A watch that got nothing pauses

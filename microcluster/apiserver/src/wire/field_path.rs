@@ -61,8 +61,7 @@ impl Write for Shown {
             self.0.push_str(text);
             return Ok(());
         }
-        let end = (0..=space).rev().find(|end| text.is_char_boundary(*end)).unwrap_or_default();
-        self.0.push_str(&text[..end]);
+        self.0.push_str(&text[..text.floor_char_boundary(space)]);
         Err(fmt::Error)
     }
 }

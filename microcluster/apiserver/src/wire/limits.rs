@@ -48,10 +48,10 @@ impl Default for Limits {
         Limits {
             reads: 400,
             writes: 200,
-            request_time: Duration::from_secs(60),
+            request_time: Duration::from_mins(1),
             body_bytes: 3 << 20,
-            watch_time: Duration::from_secs(30 * 60),
-            history: Kept { age: Duration::from_secs(5 * 60), changes: 100_000, bytes: 256 << 20 },
+            watch_time: Duration::from_mins(30),
+            history: Kept { age: Duration::from_mins(5), changes: 100_000, bytes: 256 << 20 },
         }
     }
 }
@@ -136,6 +136,8 @@ pub(crate) async fn without_place<T>(wait: impl Future<Output = T>) -> T {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::FutureExt;
 
     use super::*;
@@ -159,6 +161,6 @@ mod tests {
         let mut requests: Vec<_> = std::iter::repeat_with(request).take(18).collect();
         requests.retain_mut(|request| request.now_or_never().is_none());
         assert_eq!(places.taken(), (0, 16));
-        assert!(matches!(places.hold(&Method::POST, "quiet", async {}).now_or_never(), Some(Ok(()))));
+        assert_matches!(places.hold(&Method::POST, "quiet", async {}).now_or_never(), Some(Ok(())));
     }
 }

@@ -112,6 +112,8 @@ pub(crate) fn watch_frame(event: &str, json: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use proptest::prelude::*;
@@ -242,7 +244,7 @@ mod tests {
         assert_eq!(of("Secret", b"\x1a\x01\xff"), MessageError::Text("type"));
         assert_eq!(of("Secret", b"\x08\x01"), MessageError::Wire(WireError::OtherType));
         // Two bytes each.
-        assert!(matches!(of("Secret", &b"\x12\x00".repeat(400_000)), MessageError::Fields(_)));
+        assert_matches!(of("Secret", &b"\x12\x00".repeat(400_000)), MessageError::Fields(_));
     }
 
     proptest! {

@@ -303,7 +303,7 @@ async fn the_host_authenticates_its_users() {
     let renewed = setup.client(&rotated.intermediate("d").sign(&subject("front-proxy", "x")));
     until("the new CA is trusted", 200, &renewed, ANN, NOTES).await;
     assert_eq!(get(&setup.proxy, ANN, NOTES).await.0, 401);
-    drop(tokio::time::timeout(Duration::from_secs(60), watch.into_body().collect()).await.expect("the watch closes"));
+    drop(tokio::time::timeout(Duration::from_mins(1), watch.into_body().collect()).await.expect("the watch closes"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -392,7 +392,7 @@ async fn namespaces_and_garbage_collection_belong_to_the_host() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_host_only_cached_verdicts_and_own_users_work() {
-    let mut setup = Setup::start(Duration::from_secs(3600)).await;
+    let mut setup = Setup::start(Duration::from_hours(1)).await;
     setup.allow("ann", on_notes(&["*"])).await;
     assert_eq!(get(&setup.proxy, ANN, NOTES).await.0, 200);
     setup.host.member_mut(0).stop().await;

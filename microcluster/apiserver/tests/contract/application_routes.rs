@@ -1,5 +1,6 @@
 //! Application routes and layers on the API server's address, and RBAC on other servers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -109,13 +110,13 @@ async fn roles_decide_about_the_resources_of_a_product_on_all_its_servers() {
     let mut open = Vec::new();
     for ann in &ann {
         let mut reply = ann.follow("/reports/follow").await;
-        assert!(matches!(reply.frame().await, Some(Ok(_))));
+        assert_matches!(reply.frame().await, Some(Ok(_)));
         open.push(reply);
     }
     assert_eq!(admin.call("DELETE", &format!("{roles}/clusterrolebindings/reports"), Value::Null).await.0, 200);
     for reply in open {
         // An endless response is closed cleanly, as after the revocation of a credential.
-        assert!(tokio::time::timeout(Duration::from_secs(60), reply.collect()).await.expect("it is closed").is_ok());
+        assert!(tokio::time::timeout(Duration::from_mins(1), reply.collect()).await.expect("it is closed").is_ok());
     }
     let (_, paths) = admin.call("GET", "/", Value::Null).await;
     for path in ["/apis/rbac.authorization.k8s.io/v1", "/reports/today", "/reports/ui", "/readyz/quorum"] {

@@ -17,7 +17,7 @@ const NOTES: &str = "/apis/notes.example/v1/namespaces/default/notes";
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
 /// A write waits for all others to its object, which can exceed the default timeouts on a busy machine.
-const LONG: Duration = Duration::from_secs(240);
+const LONG: Duration = Duration::from_mins(4);
 
 fn note(field: &str, value: Value) -> Value {
     json!({"apiVersion": "notes.example/v1", "kind": "Note", "metadata": {"name": "n"}, field: value})

@@ -26,7 +26,7 @@ const BULK_MAPS: &str = "/api/v1/namespaces/tenant-0/configmaps";
 const BEATS: usize = 2;
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 /// Four times the default of controller-runtime, because a busy machine slows down the requests and the failover.
-const LEASE_DURATION: Duration = Duration::from_secs(60);
+const LEASE_DURATION: Duration = Duration::from_mins(1);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A service account behind a load balancer, which moves on to the next member after a failure.

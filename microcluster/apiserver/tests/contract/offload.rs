@@ -32,7 +32,7 @@ fn others_are_served_during_a_large_request() {
                     if change.resource == "configmaps" {
                         begins.notify_one();
                         let wait = wait.lock().expect("no other request waits");
-                        wait.recv_timeout(Duration::from_secs(60)).expect("another client gets its answer");
+                        wait.recv_timeout(Duration::from_mins(1)).expect("another client gets its answer");
                     }
                     Ok(change)
                 }

@@ -52,7 +52,7 @@ async fn a_hundred_clients_on_three_members_get_exactly_the_quota() {
         }
     };
     let statuses =
-        tokio::time::timeout(std::time::Duration::from_secs(300), join_all(clients.into_iter().map(create))).await;
+        tokio::time::timeout(std::time::Duration::from_mins(5), join_all(clients.into_iter().map(create))).await;
     let mut counts = HashMap::new();
     statuses.expect("all answers").into_iter().for_each(|status| *counts.entry(status).or_insert(0) += 1);
     assert_eq!(counts, HashMap::from([(201, 37), (403, 63)]));

@@ -4,6 +4,7 @@ mod application;
 mod rows;
 mod transactions;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use application::Product;
 use rows::{Clients, Credential, Revoke, Site};
 
 /// Long, because the test must not depend on the machine's speed. A stream that is not stopped stays open for minutes.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
@@ -123,7 +124,7 @@ async fn check(site: &Site, rounds: &[&[Row]], kept: &[Row]) {
         for (_, _, credential, revoke, streams) in revoked {
             for (stream, handle) in streams {
                 let stopped = tokio::time::timeout(DEADLINE, handle).await;
-                assert!(matches!(stopped, Ok(Ok(()))), "{credential:?} {revoke:?} {stream:?}: {stopped:?}");
+                assert_matches!(stopped, Ok(Ok(())), "{credential:?} {revoke:?} {stream:?}: {stopped:?}");
             }
         }
         for (_, _, credential, revoke, streams) in open.iter().filter(|row| row.3 != Revoke::Expiry) {

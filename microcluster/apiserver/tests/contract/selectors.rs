@@ -82,7 +82,7 @@ impl<B: HttpBody<Data = Bytes> + Unpin> Events<B> {
                 let line: Vec<u8> = self.unread.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).expect("JSON"));
             }
-            let frame = timeout(Duration::from_secs(60), self.body.frame()).await.expect("an event in time");
+            let frame = timeout(Duration::from_mins(1), self.body.frame()).await.expect("an event in time");
             self.unread.extend(frame?.ok()?.into_data().ok()?);
         }
     }

@@ -28,7 +28,7 @@ pub type Saved = HashMap<String, Value>;
 
 /// For tests with more work than a busy machine completes within the default timeouts.
 pub fn without_write_timeouts(builder: Builder) -> Builder {
-    let limit = Duration::from_secs(300);
+    let limit = Duration::from_mins(5);
     builder.write_timeouts(WriteTimeouts::default().execution(limit).idle(limit).queue(limit))
 }
 
@@ -146,7 +146,7 @@ impl Api {
 
     /// Sends the request, again if it has to wait for a status, and returns what is compared of the response.
     pub async fn run(&self, request: &Value, saved: &mut Saved) -> Value {
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let deadline = Instant::now() + Duration::from_mins(1);
         let (status, warnings, reply) = loop {
             let (status, warnings, reply) = self.send(request, saved).await;
             if request["until"].as_u64().is_none_or(|until| until == u64::from(status.as_u16())) {
@@ -218,7 +218,7 @@ impl HalfSent {
         const CONTINUE: &str = "HTTP/1.1 100 Continue\r\n\r\n";
         let mut sent = HalfSent::post_with(address, trust, path, token, "Expect: 100-continue\r\n").await;
         let mut response = [0; CONTINUE.len()];
-        let read = tokio::time::timeout(Duration::from_secs(60), sent.0.read_exact(&mut response));
+        let read = tokio::time::timeout(Duration::from_mins(1), sent.0.read_exact(&mut response));
         read.await.expect("a response in time").expect("a response");
         assert_eq!(String::from_utf8_lossy(&response), CONTINUE);
         sent
@@ -235,7 +235,7 @@ impl HalfSent {
     /// Waits for the response.
     pub async fn status(mut self) -> u16 {
         let mut line = *b"HTTP/1.1 000";
-        let read = tokio::time::timeout(Duration::from_secs(60), self.0.read_exact(&mut line));
+        let read = tokio::time::timeout(Duration::from_mins(1), self.0.read_exact(&mut line));
         read.await.expect("a response in time").expect("a response");
         String::from_utf8_lossy(&line[9..]).parse().expect("a status")
     }

@@ -22,7 +22,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 /// Three of them fill a log entry.
 const BULK_WRITES: usize = 12;
-const LONG: Duration = Duration::from_secs(120);
+const LONG: Duration = Duration::from_mins(2);
 
 /// Creates a service account that may do everything, and returns its token.
 pub async fn account(admin: &Api, name: &str) -> String {

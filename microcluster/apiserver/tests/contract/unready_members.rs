@@ -1,5 +1,6 @@
 //! A member that is not ready makes its clients reconnect.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -81,7 +82,7 @@ async fn an_isolated_member_lets_go_of_its_clients_but_not_of_members() {
     assert!(within("the watch closes", watch.collect()).await.is_ok());
     assert!(within("the stream closes", stream.collect()).await.is_ok());
     let closed = within("the WebSocket closes", socket.next()).await;
-    assert!(matches!(&closed, Some(Ok(Message::Close(Some(frame)))) if u16::from(frame.code) == 1001), "{closed:?}");
+    assert_matches!(&closed, Some(Ok(Message::Close(Some(frame)))) if u16::from(frame.code) == 1001);
     // Also a client that the load balancer has sent back.
     released(cluster.member(2)).await;
     assert_ne!(connection_of(user.client()).await, before[0]);

@@ -97,7 +97,7 @@ async fn a_watch_ends_when_its_kind_is_described_in_another_way() {
     };
     let watching = async {
         let path = format!("{}?watch=true&resourceVersion={version}", path("notes"));
-        let ended = timeout(Duration::from_secs(60), call(&api, "GET", &path, Value::Null)).await;
+        let ended = timeout(Duration::from_mins(1), call(&api, "GET", &path, Value::Null)).await;
         has_ended.store(true, Ordering::SeqCst);
         ended.expect("the watch ends")
     };

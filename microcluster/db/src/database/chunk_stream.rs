@@ -21,11 +21,11 @@ use crate::state::{Holder, Reader};
 use crate::support::errors::chain;
 
 /// How long a whole stream may take.
-pub(super) const STREAM_LIMIT: Duration = Duration::from_secs(24 * 3600);
+pub(super) const STREAM_LIMIT: Duration = Duration::from_hours(24);
 /// How many chunks may wait for the client.
 const CHUNKS_MAX: usize = 1;
 /// How long a chunk may wait.
-const CHUNK_LIMIT: Duration = Duration::from_secs(60);
+const CHUNK_LIMIT: Duration = Duration::from_mins(1);
 /// How often a read that waits for its client checks whether it was stopped.
 const STOP_INTERVAL: Duration = Duration::from_millis(20);
 /// The time between the text of an error and the error itself, which discards what has not been sent.

@@ -451,6 +451,8 @@ fn replaces_table(sql: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::level;
 
@@ -547,7 +549,7 @@ mod tests {
             db.internal().upgrade(Upgrade { finally, ..Upgrade::new(from, to, modules) })
         };
         let migration = upgrade(Level { external: 1, ..from.clone() }).await;
-        assert!(matches!(migration, Err(Error::TooLong { .. })), "{migration:?}");
+        assert_matches!(migration, Err(Error::TooLong { .. }));
         assert!(upgrade(Level { sqlite: from.sqlite + 1, ..from.clone() }).await.unwrap());
     }
 

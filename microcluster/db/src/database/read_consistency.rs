@@ -52,7 +52,7 @@ impl Database {
     }
 
     pub(crate) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {
-        self.caller.settled().await;
+        self.caller.wait_for_writes().await;
         match consistency {
             Consistency::Local => Ok(()),
             Consistency::Linearizable => self.reach_index(None).await,

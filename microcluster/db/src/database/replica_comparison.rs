@@ -16,7 +16,7 @@ use crate::support::progress::{done_bytes, unless_stalled};
 use crate::support::tasks::join_all;
 
 /// How long a member may make no progress towards its digest.
-const STALL_MAX: Duration = Duration::from_secs(120);
+const STALL_MAX: Duration = Duration::from_mins(2);
 /// How long a member that has responded before may be unreachable, so that one lost call does not waste a long run.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
 /// The interval at which a pending digest is polled.

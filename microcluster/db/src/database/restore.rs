@@ -22,7 +22,7 @@ use crate::support::progress::Step;
 use crate::support::tasks::{TaskLost, blocking, join_all};
 
 /// How long the outcome of a restore is looked for when its response is lost.
-const OUTCOME_TIMEOUT: Duration = Duration::from_secs(120);
+const OUTCOME_TIMEOUT: Duration = Duration::from_mins(2);
 const OUTCOME_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A file in the folder of the state that is to replace the application's tables. Dropping it removes the file, unless

@@ -107,6 +107,8 @@ fn write_rows(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::{FutureExt, StreamExt};
 
     use super::*;
@@ -142,7 +144,7 @@ mod tests {
         assert!(matches!(stream(&db, &failing_at(1)).await, Err(Error::Sql { .. })));
         let chunks = stream(&db, &failing_at(2)).await.unwrap();
         let body: Vec<_> = chunks.into_body(|error| error.to_string().into_bytes()).collect().await;
-        assert!(matches!(&body[..], [Ok(_), Ok(text), Err(_)] if text.ends_with(b"integer overflow")));
+        assert_matches!(&body[..], [Ok(_), Ok(text), Err(_)] if text.ends_with(b"integer overflow"));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -159,6 +159,8 @@ pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn shared(sql: &str, count: i64) -> Vec<Vec<i64>> {
@@ -181,7 +183,7 @@ mod tests {
         let error = parts("SELECT ?; SELECT ?", &[Value::Null]).unwrap_err().to_string();
         assert!(error.contains("2 parameters"), "{error}");
         let copies = parts(&"SELECT ?1;".repeat(17), &[Value::Blob(vec![0; 1 << 20])]);
-        assert!(matches!(copies, Err(Error::TooLarge { .. })));
+        assert_matches!(copies, Err(Error::TooLarge { .. }));
     }
 
     #[test]

@@ -150,6 +150,7 @@ fn decode_membership(payload: &[u8]) -> Result<Membership<NodeId, Peer>, CodecEr
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::{BTreeMap, BTreeSet};
 
     use proptest::prelude::*;
@@ -255,6 +256,6 @@ mod tests {
         let error = decode_entry(Bytes::from(bytes.clone())).unwrap_err();
         assert_eq!(error.to_string(), "log entry has format version 7, this build reads version 1");
         let error = decode_entry(Bytes::from(bytes).slice(..10));
-        assert!(matches!(error, Err(CodecError::UnknownVersion { found: 7 })));
+        assert_matches!(error, Err(CodecError::UnknownVersion { found: 7 }));
     }
 }

@@ -132,6 +132,8 @@ pub struct Undone {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// A new wording would turn a retryable error into a final one while versions are mixed.
@@ -151,11 +153,11 @@ mod tests {
             (Shortage::Shutdown, "the member that ran the write is shutting down"),
         ] {
             assert_eq!(Failure::from(shortage), sent(message));
-            assert!(matches!(Error::from(sent(message)), Error::Busy { .. }), "{message}");
+            assert_matches!(Error::from(sent(message)), Error::Busy { .. }, "{message}");
         }
         let lasting = sent("insufficient resources: the reason");
         assert_eq!(Failure::from(Shortage::Lasting("the reason")), lasting);
-        assert!(matches!(Error::from(lasting), Error::NoRoom { .. }));
+        assert_matches!(Error::from(lasting), Error::NoRoom { .. });
         assert_eq!(CLOSED_FENCE, "microcluster: closed fence");
     }
 

@@ -87,6 +87,8 @@ impl EncodedValues {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -112,7 +114,7 @@ mod tests {
         for (position, values) in [(1, vec![0]), (0, vec![1])] {
             let recording =
                 Recording { texts: vec![String::new()], order: vec![position], values, has_counters: false };
-            assert!(matches!(recording.statements().collect::<Vec<_>>()[..], [Err(Malformed)]));
+            assert_matches!(recording.statements().collect::<Vec<_>>()[..], [Err(Malformed)]);
         }
     }
 }

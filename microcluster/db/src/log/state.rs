@@ -55,7 +55,7 @@ impl SharedLog {
             cache_bytes: 0,
             cache_bytes_max,
             issued: 0,
-            settled: 0,
+            durable: 0,
             index,
             stopped: None,
             has_ended: false,
@@ -100,7 +100,7 @@ pub(super) struct LogInMemory {
     /// The ticket of the last change queued.
     issued: u64,
     /// The ticket of the last change that is in the index.
-    settled: u64,
+    durable: u64,
     index: Index,
     stopped: Option<Arc<str>>,
     /// Whether the writer thread has ended.
@@ -209,8 +209,8 @@ impl LogInMemory {
         match Purge::new(self.purged, self.last, upto) {
             Purge::Nothing => return None,
             Purge::Prefix => {
-                while self.cache.front().is_some_and(|cached| cached.entry.log_id.index <= upto.index) {
-                    self.cache_pop_front();
+                while let Some(cached) = self.cache.pop_front_if(|cached| cached.entry.log_id.index <= upto.index) {
+                    self.cache_bytes -= cached.bytes;
                 }
             }
             Purge::All => {
@@ -234,14 +234,14 @@ impl LogInMemory {
     }
 
     /// Notes that the index has all changes up to `ticket`, and shrinks the cache to its limit.
-    pub(super) fn settle(&mut self, ticket: u64) -> Result<(), LogError> {
+    pub(super) fn mark_durable(&mut self, ticket: u64) -> Result<(), LogError> {
         self.check()?;
-        debug_assert!(self.settled <= ticket, "changes become durable in the order of their tickets");
-        self.settled = ticket;
+        debug_assert!(self.durable <= ticket, "changes become durable in the order of their tickets");
+        self.durable = ticket;
         while self.cache_bytes > self.cache_bytes_max
-            && self.cache.front().is_some_and(|cached| cached.ticket <= ticket)
+            && let Some(cached) = self.cache.pop_front_if(|cached| cached.ticket <= ticket)
         {
-            self.cache_pop_front();
+            self.cache_bytes -= cached.bytes;
         }
         self.assert_invariants();
         Ok(())
@@ -249,7 +249,7 @@ impl LogInMemory {
 
     /// Whether all entries up to `index` that the log has are durable. Fails if they never will be.
     pub(super) fn is_synced(&self, index: u64) -> Result<bool, LogError> {
-        let mut unsynced = self.cache.iter().rev().take_while(|cached| cached.ticket > self.settled);
+        let mut unsynced = self.cache.iter().rev().take_while(|cached| cached.ticket > self.durable);
         if unsynced.all(|cached| cached.entry.log_id.index > index) {
             return Ok(true);
         }
@@ -328,8 +328,8 @@ impl LogInMemory {
     fn assert_invariants(&self) {
         let index = |log_id: Option<LogId>| log_id.map(|log_id| log_id.index);
         debug_assert!(index(self.purged) <= index(self.last), "the log does not end before its purged part");
-        debug_assert!(self.settled <= self.issued, "only a queued change becomes durable");
-        if self.settled == self.issued {
+        debug_assert!(self.durable <= self.issued, "only a queued change becomes durable");
+        if self.durable == self.issued {
             let durable = self.index.summary();
             debug_assert_eq!((durable.purged, durable.last), self.ends(), "an idle log is the same on disk");
         }
@@ -351,10 +351,6 @@ impl LogInMemory {
         let bytes = command_bytes(&entry) as u64 + ENTRY_OVERHEAD_BYTES;
         self.cache_bytes += bytes;
         self.cache.push_back(Cached { entry, bytes, ticket });
-    }
-
-    fn cache_pop_front(&mut self) {
-        self.cache_bytes -= self.cache.pop_front().map_or(0, |cached| cached.bytes);
     }
 }
 

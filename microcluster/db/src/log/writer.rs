@@ -254,7 +254,7 @@ impl Writer {
         let result = match self.open.take() {
             Some(place) => self.write(place).and_then(|()| self.publish(place)),
             // There is no group if the change had no entries, or if its last entries filled a large group.
-            None => self.shared.lock().settle(self.ticket).map(|()| Vec::new()),
+            None => self.shared.lock().mark_durable(self.ticket).map(|()| Vec::new()),
         };
         self.records.clear();
         let result = result.map_err(|error| self.stop(&error));
@@ -330,7 +330,7 @@ impl Writer {
         // Cannot happen, because `LogInMemory::append` checks the order of entries.
         let gap = |gap: Discontinuity| LogError::NotConsecutive { expected: gap.expected, found: gap.found };
         state.flushed(&self.records).map_err(gap)?;
-        state.settle(self.ticket)?;
+        state.mark_durable(self.ticket)?;
         Ok(state.index_mut().take_removable())
     }
 

@@ -45,7 +45,7 @@ const RELIEF_FOR: Duration = Duration::from_secs(2);
 /// Each attempt pauses writes, so it doubles the wait before the next, at most this often.
 const DOUBLINGS_MAX: u32 = 6;
 /// Attempts are forgotten after this long.
-const ATTEMPTS_REMEMBERED: Duration = Duration::from_secs(900);
+const ATTEMPTS_REMEMBERED: Duration = Duration::from_mins(15);
 
 /// Waits until a reason for a transfer has lasted long enough.
 #[derive(Debug, Default)]

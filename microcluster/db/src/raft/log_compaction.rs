@@ -27,7 +27,7 @@ const SHORT_LOG_BYTES: (u64, u64) = (12 << 20, 2 << 20);
 /// How often the size is checked while entries are applied, or while the log is too large.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long syncing the state may take.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+const SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The entries that a copy of the log outside of the cluster still needs. Clones share one state.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use super::Consensus;
 use crate::entry::{Error, LogId, Membership, NodeId, Peer, TypeConfig};
 
 /// How long a caller waits for a change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The pause before a retry while another change is under way.
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 

@@ -146,6 +146,8 @@ pub(crate) fn expect_one(connection: &Connection, sql: &str) -> rusqlite::Result
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn texts(text: &str) -> Vec<String> {
@@ -202,7 +204,7 @@ mod tests {
             count += 1;
         }
         assert_eq!(count, 100_000);
-        assert!(matches!(expect_one(&connection, &text), Err(Error::MultipleStatement)));
+        assert_matches!(expect_one(&connection, &text), Err(Error::MultipleStatement));
         expect_one(&connection, &format!("SELECT '{}'", ";".repeat(100_000))).unwrap();
     }
 }

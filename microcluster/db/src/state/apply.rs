@@ -404,7 +404,7 @@ impl Applier {
     fn reload_changed_schema(&mut self) -> Result<(), ApplyError> {
         if self.executor.take_schema_changed() {
             self.savepoints.forget_schema();
-            self.executor.settle_schema()?;
+            self.executor.reload_schema_if_needed()?;
             self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
             self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;
@@ -440,7 +440,7 @@ impl Applier {
         }
         let mut opened = Applier::open(&self.path)?;
         opened.overwrite_freed_pages(self.overwrites_freed_pages)?;
-        // Also those that requests before this one have written.
+        // Reopening loses the list of written tables, so report all of them.
         opened.executor.note_everything_written();
         let access_index = self.access_index.clone();
         *self = Applier {

@@ -52,7 +52,7 @@ pub use prepare::{PreparedFile, go_member_table, keep_application_tables, keep_a
 pub use sql_file::{SqlFileError, load_sql};
 
 /// A file that no entry has named after this time is removed.
-const FILE_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+const FILE_AGE_MAX: Duration = Duration::from_hours(24);
 
 /// The path of a restore file in the state directory.
 pub(crate) fn file_path(dir: &Path, file: u64) -> PathBuf {

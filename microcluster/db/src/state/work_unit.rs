@@ -51,7 +51,7 @@ const STATEMENT_BYTES_MAX: usize = 400;
 /// gently, by the progress handler.
 const GRACE: Duration = Duration::from_millis(50);
 /// Timeouts are cut to this length, so that adding them to an `Instant` cannot overflow.
-pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 thread_local! {
     /// The work unit of the innermost [`WorkUnit::run`] on this thread, or null.
@@ -191,11 +191,11 @@ impl WorkUnit {
 
     /// Records the statement that runs next.
     pub fn note_statement(&self, sql: &str) {
-        let end = (0..=STATEMENT_BYTES_MAX.min(sql.len())).rfind(|end| sql.is_char_boundary(*end));
+        let end = sql.floor_char_boundary(STATEMENT_BYTES_MAX);
         self.is_deleting.store(Verb::deletes(sql), Ordering::Relaxed);
         let mut statement = self.statement.lock();
         statement.clear();
-        statement.push_str(&sql[..end.unwrap_or_default()]);
+        statement.push_str(&sql[..end]);
     }
 }
 

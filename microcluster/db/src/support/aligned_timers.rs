@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn a_short_interval_still_waits_after_years() {
-        let (elapsed, interval) = (Duration::from_secs(1_000 * 86_400), Duration::from_millis(10));
+        let (elapsed, interval) = (Duration::from_hours(1_000 * 24), Duration::from_millis(10));
         assert_eq!(next_multiple(elapsed, interval), elapsed + interval);
     }
 }

@@ -258,6 +258,8 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -300,14 +302,14 @@ mod tests {
         });
         begun.await.unwrap();
         tasks.shutdown(Duration::from_millis(1)).await;
-        assert!(matches!(waiting.await.unwrap(), Err(TaskLost::CutOff { task: "stuck" })));
+        assert_matches!(waiting.await.unwrap(), Err(TaskLost::CutOff { task: "stuck" }));
     }
 
     #[tokio::test]
     async fn the_group_continues_after_a_panic() {
         let tasks = Tasks::new("test");
         let lost = tasks.detached("bad", async { panic!("on purpose") }).await;
-        assert!(matches!(lost.map(|(): ()| ()), Err(TaskLost::Panicked { task: "bad" })));
+        assert_matches!(lost.map(|(): ()| ()), Err(TaskLost::Panicked { task: "bad" }));
         assert_eq!(tasks.detached("good", async { 1 }).await.unwrap(), 1);
     }
 

@@ -1,5 +1,6 @@
 //! Reads and writes confirm their request's premises on the state that they use.
 
+use std::assert_matches;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -137,7 +138,7 @@ fn a_stale_member_grants_nothing_by_catching_up() {
         for needs_snapshot in [false, true] {
             let cluster = cluster(3).await;
             for (one, result) in USES.iter().zip(on_stale_member(&cluster, needs_snapshot, || None).await) {
-                assert!(matches!(result, (Err(Error::Cancelled { .. }), Some(_))), "{one:?}: {result:?}");
+                assert_matches!(result, (Err(Error::Cancelled { .. }), Some(_)), "{one:?}: {result:?}");
             }
             assert_eq!(number(&cluster.db(1), COUNT).await, 0);
             cluster.wait_same().await;
@@ -165,7 +166,7 @@ fn a_review_without_a_verdict_denies_nothing() {
         db.internal().core().execute(REVOKE, ()).await.unwrap();
         for (request, has_written) in requests.into_iter().zip([false, true]) {
             let result = request.clone().scope(Use::Plain.run(&db)).await;
-            assert!(matches!(result, Err(Error::Busy { .. })), "{result:?}");
+            assert_matches!(result, Err(Error::Busy { .. }));
             assert_eq!((request.denial(), request.is_in_doubt()), (None, has_written));
         }
     });
@@ -190,7 +191,7 @@ fn a_revocation_stops_a_write_that_waits_for_the_same_turn() {
             };
             let nested = Authorization::within(vec![request]);
             let (revoked, written, ()) = tokio::join!(revoke, nested.scope(one.run(&db)), release);
-            assert!(matches!((&revoked, &written), (Ok(1), Err(Error::Cancelled { .. }))), "{one:?}: {written:?}");
+            assert_matches!((&revoked, &written), (Ok(1), Err(Error::Cancelled { .. })), "{one:?}: {written:?}");
         }
     });
 }
@@ -262,7 +263,7 @@ fn the_outcome_tells_a_false_premise_from_a_closed_fence() {
                 if condition == "true" { result.is_ok() } else { matches!(result, Err(Error::Fenced { .. })) };
             assert!(is_expected, "{one:?} if {condition}: {result:?}");
             let result = revoked.scope(one.run(&fenced)).await;
-            assert!(matches!(result, Err(Error::Cancelled { .. })), "{one:?} if {condition}: {result:?}");
+            assert_matches!(result, Err(Error::Cancelled { .. }), "{one:?} if {condition}: {result:?}");
         }
         assert_eq!(number(&db, COUNT).await, 3);
     });

@@ -1,5 +1,6 @@
 //! Requests that exceed a budget or the disk are rejected, and those whose caller has left are stopped.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::harness::{Cluster, DEADLINE, number, script, until};
@@ -35,7 +36,7 @@ fn as_client<F: Future>(work: F) -> impl Future<Output = F::Output> {
 #[track_caller]
 fn assert_no_room<T>(result: Result<T, Error>, cause: &str) {
     let error = result.err();
-    assert!(matches!(&error, Some(Error::NoRoom { message }) if message.contains(cause)), "{error:?}");
+    assert_matches!(&error, Some(Error::NoRoom { message }) if message.contains(cause));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,7 +122,7 @@ async fn an_exhausted_budget_rejects_large_requests_only_and_never_a_committed_e
     assert_eq!(as_client(number(&follower, "SELECT count(*) FROM t")).await, 1);
     let large = || as_client(follower.sql("SELECT a FROM t", Vec::new(), Consistency::Local));
     let error = large().await.unwrap_err();
-    assert!(matches!(error, Error::Busy { detail } if detail.contains("--memory-budget")), "{error:?}");
+    assert_matches!(error, Error::Busy { detail } if detail.contains("--memory-budget"));
     drop(others);
     large().await.unwrap();
 }
@@ -153,8 +154,8 @@ async fn a_transaction_fails_at_the_statement_that_makes_it_too_large() {
     savepoint.rollback().await.unwrap();
     insert().await.unwrap();
     let error = insert().await.unwrap_err();
-    assert!(matches!(error, Error::TooLarge { what: "the transaction", .. }), "{error:?}");
-    assert!(matches!(tx.commit().await, Err(Error::TooLarge { .. })));
+    assert_matches!(error, Error::TooLarge { what: "the transaction", .. });
+    assert_matches!(tx.commit().await, Err(Error::TooLarge { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
 //! What closures see of their connection, and of their member's own writes.
 
+use std::assert_matches;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -57,7 +58,7 @@ async fn a_failed_statement_leaves_no_trace_on_the_connection() {
     let leader = cluster.leader().await;
     for id in [leader, 3 - leader] {
         // The large rows take over 5 s on a busy machine.
-        let db = cluster.db(id).with_timeout(Duration::from_secs(60));
+        let db = cluster.db(id).with_timeout(Duration::from_mins(1));
         for failing in [
             "INSERT INTO t(k) VALUES ('new'), ('newer'), ('taken')",
             "INSERT OR FAIL INTO t(k) VALUES ('new'), ('newer'), ('taken')",
@@ -232,7 +233,7 @@ fn a_member_that_is_cut_off_does_not_reject_by_its_old_rows() {
             .await
         };
         let unsure = delete(follower).await.unwrap_err();
-        assert!(matches!(unsure, Error::NoQuorum { .. }), "{unsure:?}");
+        assert_matches!(unsure, Error::NoQuorum { .. });
         cluster.heal();
         cluster.wait_same().await;
         assert_eq!(delete(follower).await.unwrap(), 1);

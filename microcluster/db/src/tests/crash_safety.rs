@@ -2,6 +2,8 @@
 
 mod grammar;
 
+use std::assert_matches;
+
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rusqlite::Connection;
@@ -53,7 +55,7 @@ fn a_request_that_fails_on_every_member_changes_nothing() {
         // The first request of a connection that uses these functions runs again after a reset.
         let reported = run(&cluster.db(2), &format!("{INDEX}; SELECT last_insert_rowid(), changes()")).await.unwrap();
         let expected = vec![vec![Value::Integer(1), Value::Integer(1)]];
-        assert!(matches!(reported.last(), Some(QueryResult::Rows { rows, .. }) if *rows == expected), "{reported:?}");
+        assert_matches!(reported.last(), Some(QueryResult::Rows { rows, .. }) if *rows == expected, "{reported:?}");
         for member in 1..=3 {
             cluster.restart(member).await;
         }

@@ -1,5 +1,6 @@
 //! Every write has a deadline and can be cancelled, and neither leaves its SQL in the log.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::{Consistency, Database, Error, Requester, Statement, Transaction, Wri
 
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
 const SHORT: Duration = Duration::from_millis(200);
-const LONG: Duration = Duration::from_secs(120);
+const LONG: Duration = Duration::from_mins(2);
 
 /// Whether any entry in the log of this member contains `text`.
 async fn is_logged(db: &Database, text: &str) -> bool {
@@ -52,7 +53,7 @@ async fn a_write_past_its_deadline_never_reaches_the_log() {
         let read = db.local_transaction(|tx| tx.query_row(ENDLESS, (), |row| row.get::<_, i64>(0))).await;
         let many = db.internal().script("INSERT INTO t VALUES (zeroblob(10) || 'RECURSIVE');".repeat(250_000)).await;
         for error in [plain.map(drop), closure.map(drop), read.map(drop), many.map(drop)].map(Result::unwrap_err) {
-            assert!(matches!(error, Error::TooLong { limit: SHORT, .. }), "{error:?}");
+            assert_matches!(error, Error::TooLong { limit: SHORT, .. });
         }
     }
     assert_eq!(number(&cluster.db(2), "SELECT count(*) FROM t").await, 4);
@@ -66,11 +67,11 @@ async fn the_deadline_covers_every_attempt_that_members_would_make() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE p(a PRIMARY KEY); CREATE TABLE c(a REFERENCES p)").await;
     let db = cluster.db(1).with_timeout(SHORT);
     let error = db.internal().script(format!("INSERT INTO c VALUES (1); INSERT INTO p {ENDLESS}")).await.unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
+    assert_matches!(error, Error::TooLong { .. });
     let keys = |count| format!("(SELECT json_group_object(value, 1) FROM json_each('[{}0]'))", "1,".repeat(count));
     let error =
         db.internal().script(format!("INSERT INTO p SELECT json_patch({0}, {0})", keys(100_000))).await.unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "a call that cannot be interrupted: {error:?}");
+    assert_matches!(error, Error::TooLong { .. }, "a call that cannot be interrupted: {error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,7 +132,7 @@ async fn a_closure_that_never_returns_loses_the_lock_at_its_deadline() {
         tx.execute("INSERT INTO t VALUES (2)", ())
     };
     let error = db.with_timeout(SHORT).local_transaction(stuck).await.unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
+    assert_matches!(error, Error::TooLong { .. });
     db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (3)", ())).await.unwrap();
     db.execute("INSERT INTO t VALUES (4)", ()).await.unwrap();
     drop(resume);
@@ -147,7 +148,7 @@ fn an_idle_transaction_is_rolled_back() {
         // This waits for the transaction of its own task.
         db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
         for error in [idle.execute("DELETE FROM t", ()).await.unwrap_err(), idle.commit().await.unwrap_err()] {
-            assert!(matches!(&error, Error::RolledBack { reason } if reason.contains("idle")), "{error:?}");
+            assert_matches!(&error, Error::RolledBack { reason } if reason.contains("idle"));
         }
         assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 2);
     });
@@ -195,7 +196,7 @@ async fn any_member_lists_and_cancels_a_running_statement() {
             !cluster.db(3).internal().cancel(id.wrapping_add(1)).await && cluster.db(3).internal().cancel(id).await
         );
         let error = statement.await.unwrap().unwrap_err();
-        assert!(matches!(error, Error::Cancelled { .. }), "{kind:?}: {error:?}");
+        assert_matches!(error, Error::Cancelled { .. }, "{kind:?}: {error:?}");
     }
     script(&cluster.db(1), "INSERT INTO t VALUES (1)").await.unwrap();
     assert!(!is_logged(&cluster.db(1), "RECURSIVE").await);
@@ -211,7 +212,7 @@ async fn a_shutdown_cancels_a_slow_write() {
         db.internal().cancel_slow_writes();
     };
     let (slow, ()) = tokio::join!(db.batch(vec![Statement::new(format!("INSERT INTO t {ENDLESS}"))]), stop);
-    assert!(matches!(&slow, Err(Error::Busy { detail }) if detail.contains("shutting down")), "{slow:?}");
+    assert_matches!(&slow, Err(Error::Busy { detail }) if detail.contains("shutting down"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
 //! Deeply nested SQL gets an error wherever it is compiled, and an old entry with such SQL is still applied.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
@@ -20,14 +21,14 @@ fn subqueries(steps: usize, expression: &str) -> String {
 }
 
 fn assert_too_deep<T: std::fmt::Debug>(what: &str, result: Result<T, Error>) {
-    assert!(matches!(&result, Err(Error::Refused { message }) if message.contains("too deeply")), "{what}: {result:?}");
+    assert_matches!(&result, Err(Error::Refused { message }) if message.contains("too deeply"), "{what}: {result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn deep_sql_is_rejected_in_reads_writes_and_transactions() {
     let cluster = Cluster::with_schema(2, "CREATE TABLE t(a); INSERT INTO t VALUES (0)").await;
-    let db = cluster.db(2).with_timeout(Duration::from_secs(120));
+    let db = cluster.db(2).with_timeout(Duration::from_mins(2));
     let sum = |terms| format!("x{}", "+1".repeat(terms));
     let calls = format!("{}x{}", "abs(".repeat(400), ")".repeat(400));
     let cases = format!("{}x{}", "CASE WHEN 1 THEN ".repeat(300), " END".repeat(300));
@@ -55,9 +56,9 @@ async fn a_statement_that_expands_exponentially_is_stopped() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
     let insert = format!("INSERT INTO t {}", subqueries(40, "x + x"));
     let error = cluster.db(1).with_timeout(Duration::from_millis(100)).execute(&insert, ()).await.unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
-    let error = cluster.db(1).with_timeout(Duration::from_secs(120)).execute(&insert, ()).await.unwrap_err();
-    assert!(matches!(&error, Error::NoRoom { message } if message.contains("--memory-budget")), "{error:?}");
+    assert_matches!(error, Error::TooLong { .. });
+    let error = cluster.db(1).with_timeout(Duration::from_mins(2)).execute(&insert, ()).await.unwrap_err();
+    assert_matches!(&error, Error::NoRoom { message } if message.contains("--memory-budget"));
 }
 
 /// Version 0.1.2 logged such entries, and then crashed at each start.

@@ -1,6 +1,8 @@
 //! Statements that depend on SQLite's own random generator, on the history of a connection, on the machine or on the
 //! application's functions leave the members equal.
 
+use std::assert_matches;
+
 use rusqlite::functions::FunctionFlags;
 
 use crate::harness::{Cluster, number, script};
@@ -166,7 +168,7 @@ async fn a_table_that_already_has_the_largest_rowid_gets_no_random_ones() {
     cluster.start(1).await;
     let (db, insert) = (cluster.db(1), "INSERT INTO t VALUES (NULL)");
     for result in [db.execute(insert, ()).await, db.local_transaction(move |tx| tx.execute(insert, ())).await] {
-        assert!(matches!(&result, Err(Error::Refused { message }) if message.contains("random rowids")), "{result:?}");
+        assert_matches!(&result, Err(Error::Refused { message }) if message.contains("random rowids"));
     }
     script(&db, &format!("UPDATE t SET id = 1 << 50; {insert}")).await.unwrap();
     assert_eq!(number(&db, "SELECT max(id) FROM t").await, (1 << 50) + 1);
@@ -227,7 +229,7 @@ async fn registered_functions_serve_reads_and_declared_ones_also_writes() {
         register_functions(move |connection| connection.create_scalar_function("lower", 1, flags, |_| Ok(1))),
         register_functions(|connection| connection.create_collation("NOCASE", str::cmp)),
     ] {
-        assert!(matches!(&replaces, Err(Error::Refused { message }) if message.contains("cannot be replaced")));
+        assert_matches!(&replaces, Err(Error::Refused { message }) if message.contains("cannot be replaced"));
     }
 
     let schema = "CREATE TABLE t(a); CREATE INDEX i ON t(tripled(a)); INSERT INTO t VALUES (tripled(1)), (1)";

@@ -2,6 +2,7 @@
 
 mod waiting_replay;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rusqlite::Connection;
@@ -80,10 +81,10 @@ fn followers_that_cannot_repeat_a_write_vote_but_do_not_outvote_the_leader() {
         lead(&cluster, 1).await;
         cluster.db(1).execute(INSERT, ()).await.unwrap();
         let index = cluster.db(1).seen_index();
-        assert!(matches!(cluster.db(2).linearize().await, Err(Error::Busy { .. })));
+        assert_matches!(cluster.db(2).linearize().await, Err(Error::Busy { .. }));
         cluster.restart(2).await;
         assert_eq!(cluster.db(2).internal().divergence().current().unwrap().index, index);
-        assert!(matches!(cluster.db(2).local_transaction(|_| Ok(())).await, Err(Error::Busy { .. })));
+        assert_matches!(cluster.db(2).local_transaction(|_| Ok(())).await, Err(Error::Busy { .. }));
         cluster.db(2).execute("INSERT INTO other VALUES (1)", ()).await.unwrap();
 
         let comparison = cluster.db(2).internal().compare(true).await.unwrap();
@@ -109,7 +110,7 @@ async fn cluster_of_marked_voters(early: &[NodeId]) -> Cluster {
     lead(&cluster, 1).await;
     cluster.db(1).execute(INSERT, ()).await.unwrap();
     let unseen = cluster.db(4).local_transaction(|tx| tx.execute("INSERT INTO t VALUES (5)", ())).await;
-    assert!(matches!(unseen, Err(Error::OutcomeUnknown { .. })), "{unseen:?}");
+    assert_matches!(unseen, Err(Error::OutcomeUnknown { .. }));
     until("all voters are marked", || async { (1..=3).all(|id| has_diverged(&cluster.db(id))) }).await;
     cluster
 }
@@ -134,7 +135,7 @@ fn only_the_voters_with_the_latest_mark_serve() {
             }
             until_serving(&cluster, serving).await;
             assert_eq!(number(&cluster.db(serving), "SELECT count(*) FROM t WHERE a = 1").await, 1);
-            assert!(matches!(cluster.db(3).linearize().await, Err(Error::Busy { .. })));
+            assert_matches!(cluster.db(3).linearize().await, Err(Error::Busy { .. }));
             let condition = cluster.db(3).internal().condition();
             assert_eq!(condition.check(Duty::Serve).unwrap_err().fact, Fact::DivergedEarlier);
         }
@@ -153,7 +154,7 @@ fn voters_with_earlier_marks_serve_and_lead_only_while_the_latest_is_down() {
         cluster.start(1).await;
         until("the latest mark leads again", || async { cluster.db(1).status().is_leader() }).await;
         until_serving(&cluster, 1).await;
-        assert!(matches!(cluster.db(2).linearize().await, Err(Error::Busy { .. })));
+        assert_matches!(cluster.db(2).linearize().await, Err(Error::Busy { .. }));
     });
 }
 
@@ -193,9 +194,9 @@ fn a_transaction_that_fails_only_on_the_leader_has_an_unknown_outcome() {
         let db = cluster.db(2);
         let write = |sql: &'static str| db.local_transaction(move |tx| tx.execute(sql, ()));
         let (first, second) = tokio::join!(write(INSERT), write("INSERT INTO other VALUES (1)"));
-        assert!(matches!((&first, second), (Err(Error::OutcomeUnknown { .. }), Ok(1))), "{first:?}");
+        assert_matches!((&first, second), (Err(Error::OutcomeUnknown { .. }), Ok(1)), "{first:?}");
         // This would succeed on the diverged leader, and then fail on the correct members.
-        assert!(matches!(db.execute("INSERT INTO t VALUES (1)", ()).await, Err(Error::Constraint { .. })));
+        assert_matches!(db.execute("INSERT INTO t VALUES (1)", ()).await, Err(Error::Constraint { .. }));
         assert_eq!(number(&db, "SELECT count(*) FROM other").await, 1);
         assert_eq!([1, 2, 3].map(|id| has_diverged(&cluster.db(id))), [true, false, false]);
     });
@@ -214,7 +215,7 @@ fn a_diverged_leader_grants_the_application_no_lock_and_commits_none_of_its_tran
         open.execute(insert, ()).await.unwrap();
         leader.internal().mark_diverged(leader.seen_index(), "it differed".to_owned()).await.unwrap();
         let committed = open.commit().await;
-        assert!(matches!(committed, Err(Error::RolledBack { .. })), "{committed:?}");
+        assert_matches!(committed, Err(Error::RolledBack { .. }));
 
         let is_granted = async |claimant| {
             let claim = LockCall::Claim { origin: 9, waiting: vec![claimant], queue: Duration::from_secs(5) };

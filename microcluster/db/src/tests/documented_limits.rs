@@ -1,5 +1,6 @@
 //! The limits that `doc/limits.md` states are those of the database.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -36,13 +37,13 @@ fn without_a_quorum_calls_return_at_the_request_timeout() {
 
         // The leader logs this write before it notices the partition.
         let in_flight = timeout(limit, cluster.db(leader).execute(insert, ())).await;
-        assert!(matches!(in_flight, Ok(Err(Error::OutcomeUnknown { .. }))), "{in_flight:?}");
+        assert_matches!(in_flight, Ok(Err(Error::OutcomeUnknown { .. })));
 
         for db in (1..=3).map(|id| cluster.db(id)) {
             let calls = async { tokio::join!(db.execute(insert, ()), db.begin(), db.linearize()) };
             let (write, transaction, read) = timeout(limit, calls).await.expect("the calls return in time");
             for result in [write.map(drop), transaction.map(drop), read.map(drop)] {
-                assert!(matches!(result, Err(Error::NoQuorum { .. })), "{result:?}");
+                assert_matches!(result, Err(Error::NoQuorum { .. }));
             }
         }
     });

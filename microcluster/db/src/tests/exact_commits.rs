@@ -1,5 +1,6 @@
 //! A transaction commits what its client saw, its random values are secret and new, and errors tell what was committed.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -118,12 +119,12 @@ fn a_commit_that_differs_is_reported_as_committed_and_not_repeated() {
                 tx.execute("INSERT INTO done VALUES (1)", ()).and(tx.execute(sql, ()))
             };
             let error = cluster.db(id).try_transaction(body).await.unwrap_err();
-            assert!(matches!(error, Error::ResultMismatch { write: 2 }), "{sql}: {error}");
+            assert_matches!(error, Error::ResultMismatch { write: 2 }, "{sql}: {error}");
             assert!(error.to_string().contains("was committed"));
         }
         let steps = "BEGIN; INSERT INTO done VALUES (next_call()) RETURNING a; COMMIT";
         let error = run(&mut cluster.db(1).session(), steps).await.unwrap_err();
-        assert!(matches!((error.error(), error.code()), (Error::ResultMismatch { write: 1 }, None)), "{error}");
+        assert_matches!((error.error(), error.code()), (Error::ResultMismatch { write: 1 }, None), "{error}");
         assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM done").await, 4);
         assert_eq!([1, 2].map(|id| cluster.db(id).internal().result_mismatches()), [2, 2]);
     });
@@ -221,9 +222,9 @@ fn execute_as_says_whether_it_has_committed() {
         let cluster = Cluster::with_schema(1, "CREATE TABLE t(v)").await;
         let db = cluster.db(1);
         let without_rows = db.execute_as::<i64>("INSERT INTO t VALUES (10)", ()).await;
-        assert!(matches!(without_rows, Err(Error::Sql { .. })), "{without_rows:?}");
+        assert_matches!(without_rows, Err(Error::Sql { .. }));
         let mistyped = db.execute_as::<i64>("INSERT INTO t VALUES (1) RETURNING 'text'", ()).await;
-        assert!(matches!(mistyped, Err(Error::ResultLost)), "{mistyped:?}");
+        assert_matches!(mistyped, Err(Error::ResultLost));
         assert_eq!(number(&db, "SELECT sum(v) FROM t").await, 1);
     });
 }

@@ -1,5 +1,6 @@
 //! Interactive transactions share a commit, and no client can tell.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -87,7 +88,7 @@ fn nothing_is_returned_that_rests_on_a_predecessor_which_never_commits() {
                 sleep(Duration::from_millis(100)).await;
                 cluster.heal();
             });
-            assert!(matches!(result, Err(Error::RolledBack { .. })), "{sql}: {result:?}");
+            assert_matches!(result, Err(Error::RolledBack { .. }), "{sql}: {result:?}");
             first.await.unwrap().unwrap_err();
         }
     });
@@ -170,7 +171,7 @@ fn a_limit_fails_the_statement_that_crosses_it() {
         for sql in [large, "SAVEPOINT s", large, "ROLLBACK TO s", large] {
             tx.execute(sql, ()).await.unwrap();
         }
-        assert!(matches!(tx.execute(large, ()).await, Err(Error::TooLarge { .. })));
+        assert_matches!(tx.execute(large, ()).await, Err(Error::TooLarge { .. }));
         tx.commit().await.unwrap();
         assert_eq!(number(&db, "SELECT count(*) FROM history").await, 2);
 
@@ -180,6 +181,6 @@ fn a_limit_fails_the_statement_that_crosses_it() {
         script(&db, SCHEMA).await.unwrap();
         let tx = db.internal().fenced(Fence::new(&format!("true{:2000}", ""), vec![], "closed")).begin().await.unwrap();
         let inserted = tx.execute("INSERT INTO history VALUES (length(?1))", (vec![0_u8; (16 << 20) - 1000],)).await;
-        assert!(matches!(inserted, Err(Error::TooLarge { .. })), "{inserted:?}");
+        assert_matches!(inserted, Err(Error::TooLarge { .. }));
     });
 }

@@ -1,5 +1,6 @@
 //! Bounds: a call beyond one gets its own error and HTTP code, and changes nothing.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -28,7 +29,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     // The limit of one member.
     let mut ours: FuturesUnordered<_> = (0..4_200).map(|_| db.execute("INSERT INTO t VALUES (1)", ())).collect();
     let rejected = ours.next().await.unwrap().unwrap_err();
-    assert!(matches!(rejected, Error::Busy { .. }), "{rejected:?}");
+    assert_matches!(rejected, Error::Busy { .. });
     // The leader's limit for all members.
     let sequencer = &db.inner.service.sequencer;
     let mut theirs = FuturesUnordered::new();
@@ -38,8 +39,8 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
             claimant: Default::default(),
             preconditions: Vec::new(),
             client: String::new(),
-            execution: Duration::from_secs(60),
-            queue: Duration::from_secs(600),
+            execution: Duration::from_mins(1),
+            queue: Duration::from_mins(10),
         };
         let mut submitted = Box::pin(sequencer.submit(request, patient));
         match submitted.as_mut().now_or_never() {
@@ -53,7 +54,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     // The waiting writes are done, and the rejected ones are not.
     let (mut one, two) = (0_usize, theirs.len());
     while let Some(result) = ours.next().await {
-        assert!(matches!(result, Ok(_) | Err(Error::Busy { .. })), "{result:?}");
+        assert_matches!(result, Ok(_) | Err(Error::Busy { .. }));
         one += usize::from(result.is_ok());
     }
     assert!(one > 0, "no write has waited");
@@ -83,7 +84,7 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
     assert_eq!(rejected, SubmitError::Busy);
     assert!(waiting.len() <= 4, "{} of 15 MiB wait", waiting.len());
     let error = db.execute("INSERT INTO t VALUES (?1)", vec![megabytes(15)]).await.unwrap_err();
-    assert!(matches!(error, Error::Busy { .. }), "{error:?}");
+    assert_matches!(error, Error::Busy { .. });
     drop(entered);
 }
 
@@ -130,7 +131,7 @@ async fn a_member_with_thousands_of_writes_in_flight_still_gets_responses() {
     }
     let asked = peers.call(id, &address, Call::Ping);
     let response = tokio::time::timeout(Duration::from_secs(10), asked).await;
-    assert!(matches!(response, Ok(Ok(Reply::Pong(_)))), "{response:?}");
+    assert_matches!(response, Ok(Ok(Reply::Pong(_))));
     // The writes that the leader's sequencer does not get at once wait, and are not rejected.
     drop(entered);
     for write in writes {
@@ -207,7 +208,7 @@ fn a_member_that_applies_too_slowly_is_held_back() {
         db.execute("CREATE TABLE t(a)", ()).await.unwrap();
         let slow = cluster.db(leader % 3 + 1);
         let (term, writes) = (db.status().term, BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 50);
-        virtual_time::keep_writer_busy(leader % 3 + 1, Duration::from_secs(3600));
+        virtual_time::keep_writer_busy(leader % 3 + 1, Duration::from_hours(1));
         for a in 0..writes.cast_signed() {
             db.execute("INSERT INTO t VALUES (?1)", [a]).await.unwrap();
         }
@@ -234,7 +235,7 @@ async fn an_entry_of_0_1_2_stops_at_the_same_step_everywhere() {
     let endless = log_unexecuted(&db, format!("INSERT INTO t VALUES (1); INSERT INTO t {ENDLESS}")).await;
     let Outcome::Failed(failure) = endless else { panic!("{endless:?}") };
     let error = Error::from(failure);
-    assert!(matches!(error, Error::TooManySteps { .. }), "{error:?}");
+    assert_matches!(error, Error::TooManySteps { .. });
     assert!(log_unexecuted(&db, "INSERT INTO t VALUES (2)".to_owned()).await.is_applied());
     assert_eq!(count(&cluster, 1, "t").await, 1);
     cluster.assert_verified().await;
@@ -251,7 +252,7 @@ async fn a_read_over_its_time_is_interrupted() {
         .readers
         .with(limit, |reader| Ok(reader.connection().query_row(ENDLESS, [], |row| row.get::<_, i64>(0))?));
     let error = read.unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
+    assert_matches!(error, Error::TooLong { .. });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,10 +271,10 @@ async fn what_is_too_large_is_rejected() {
             ("what a read answers", db.sql(select, vec![], Consistency::Local).await.map(drop)),
         ] {
             let error = result.unwrap_err();
-            assert!(matches!(error, Error::TooLarge { .. }), "{what}: {error:?}");
+            assert_matches!(error, Error::TooLarge { .. }, "{what}: {error:?}");
         }
         let none = db.sql("SELECT * FROM t", vec![], Consistency::Linearizable).await.unwrap();
-        assert!(matches!(&none[0], QueryResult::Rows { rows, .. } if rows.is_empty()), "{none:?}");
+        assert_matches!(&none[0], QueryResult::Rows { rows, .. } if rows.is_empty(), "{none:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Steps whose duration grows with the database: they fail only without progress, and leave no files.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,7 @@ fn a_snapshot_outlasts_the_call_that_adds_its_receiver() {
         let cluster = leader_and_joiner().await;
         cluster.throttle(40_000);
         let first = cluster.db(1).internal().add_learner(2, peer(2)).await;
-        assert!(matches!(first, Err(Error::OutcomeUnknown { .. })), "{first:?}");
+        assert_matches!(first, Err(Error::OutcomeUnknown { .. }));
         let others = cluster.db(1).internal().steps_of_others().await;
         assert!(done_bytes(&others[0].1) > 2_000_000, "{others:?}");
         cluster.db(1).internal().add_learner(2, peer(2)).await.unwrap();
@@ -109,7 +110,7 @@ fn an_abandoned_copy_stops_and_leaves_no_file() {
 fn a_comparison_waits_as_long_as_a_member_makes_progress() {
     virtual_time::run(async || {
         let cluster = Cluster::new(2).await;
-        let (db, hour, started_at) = (cluster.db(1), Duration::from_secs(3600), Instant::now());
+        let (db, hour, started_at) = (cluster.db(1), Duration::from_hours(1), Instant::now());
         set_latency(2, WRITER, hour..=hour);
         let step = cluster.db(2).internal().steps().start("verifying its database", 0);
         let work = async {
@@ -117,7 +118,7 @@ fn a_comparison_waits_as_long_as_a_member_makes_progress() {
             step.advance(1);
         };
         let (verification, ()) = tokio::join!(db.verify(), work);
-        assert!(matches!(verification.unwrap().internal().verdict(2), Some(Verdict::Unknown(_))));
+        assert_matches!(verification.unwrap().internal().verdict(2), Some(Verdict::Unknown(_)));
         assert!((140..145).contains(&started_at.elapsed().as_secs()), "{:?}", started_at.elapsed());
     });
 }
@@ -129,7 +130,7 @@ fn a_restore_that_the_leader_cannot_store_leaves_no_file() {
         let file = taken(&cluster.db(2)).await;
         fs::write(cluster.dir(1).join("free-bytes"), (64 << 20).to_string()).unwrap();
         let error = cluster.db(2).internal().restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err();
-        assert!(matches!(error, RestoreError::Members { .. }), "{error}");
+        assert_matches!(error, RestoreError::Members { .. }, "{error}");
         for id in 1..=3 {
             assert_eq!(cluster.state_files(id, |name| name.starts_with("restore-")).len(), 0, "on {id}");
         }

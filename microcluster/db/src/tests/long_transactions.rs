@@ -1,5 +1,6 @@
 //! The caller of a long interactive transaction runs its brief statements itself, and no rule changes for that.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -86,7 +87,7 @@ fn brief_statements_count_as_activity_until_the_transaction_is_rolled_back() {
         }
         sleep(IDLE * 5 / 4).await;
         for error in [tx.execute(INSERT, [1]).await.unwrap_err(), tx.commit().await.unwrap_err()] {
-            assert!(matches!(&error, Error::RolledBack { reason } if reason.contains("idle")), "{error:?}");
+            assert_matches!(&error, Error::RolledBack { reason } if reason.contains("idle"));
         }
         assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 0);
     });

@@ -1,5 +1,6 @@
 //! Several members: clusters in one process, over a network that can be cut.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::count;
@@ -32,7 +33,7 @@ fn a_read_can_ask_for_what_another_member_has_seen() {
         let db = cluster.db(2);
         let future = Consistency::AtLeast(db.seen_index() + 1_000_000);
         let error = db.query_row(future, "SELECT 1", (), |row| row.get::<_, i64>(0)).await.unwrap_err();
-        assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+        assert_matches!(error, Error::NoQuorum { .. });
     });
 }
 
@@ -46,10 +47,10 @@ fn another_node_at_an_address_is_distinguished_from_no_node() {
         let response = ping(2, 2).await.unwrap();
         assert!(response.report.is_some() && response.clock.is_some(), "{response:?}");
         let error = ping(9, 2).await.unwrap_err();
-        assert!(matches!(&error, ProbeError::OtherNode(detail) if detail.contains("node 2 answers there, not node 9")));
+        assert_matches!(&error, ProbeError::OtherNode(detail) if detail.contains("node 2 answers there, not node 9"));
         cluster.kill(3).await;
         let error = ping(9, 3).await.unwrap_err();
-        assert!(matches!(error, ProbeError::Silent(_)), "{error:?}");
+        assert_matches!(error, ProbeError::Silent(_));
     });
 }
 
@@ -138,11 +139,11 @@ fn without_a_quorum_writes_fail_and_local_reads_continue() {
         let db = cluster.db(leader);
         // The leader reports the lost quorum after a moment.
         let error = responded(db.execute("INSERT INTO t VALUES (2)", ())).await.unwrap_err();
-        assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. }), "{error:?}");
+        assert_matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. });
         let error = responded(db.execute("INSERT INTO t VALUES (3)", ())).await.unwrap_err();
-        assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+        assert_matches!(error, Error::NoQuorum { .. });
         let error = responded(db.linearize()).await.unwrap_err();
-        assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+        assert_matches!(error, Error::NoQuorum { .. });
         let rows = cluster
             .db(leader)
             .query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0))
@@ -165,7 +166,7 @@ fn without_a_quorum_writes_fail_and_local_reads_continue() {
         let errors =
             [write.map(drop), read.map(drop), transaction.map(drop), verification.map(drop)].map(Result::unwrap_err);
         for error in errors {
-            assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. }), "{error:?}");
+            assert_matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. });
         }
     });
 }
@@ -327,5 +328,5 @@ async fn a_damaged_state_file_is_found() {
     cluster.kill(2).await;
     let verification = cluster.db(1).verify().await.unwrap();
     assert!(verification.digest.is_none(), "one against one: nobody can tell who is right");
-    assert!(matches!(&verification.members[1].2, Verdict::Unknown(_)), "{verification:?}");
+    assert_matches!(&verification.members[1].2, Verdict::Unknown(_), "{verification:?}");
 }

@@ -1,5 +1,7 @@
 //! A statement passes its trial if, and as far as the rule knows only if, no predecessor has affected it.
 
+use std::assert_matches;
+
 use rand::random_range;
 use rand::seq::IndexedRandom;
 use rusqlite::Connection;
@@ -77,7 +79,7 @@ async fn run(tx: &AsyncTransaction, sql: &str) -> Option<Vec<String>> {
         true => tx.query(sql, (), text).await,
         false => tx.execute(sql, ()).await.map(|count| vec![count.to_string()]),
     };
-    result.map_err(|error| assert!(matches!(error, Error::Constraint { .. }), "{sql}: {error}")).ok()
+    result.map_err(|error| assert_matches!(error, Error::Constraint { .. }, "{sql}: {error}")).ok()
 }
 
 fn run_plain(db: &Connection, sql: &str) -> Option<Vec<String>> {

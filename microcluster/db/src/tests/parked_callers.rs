@@ -1,5 +1,6 @@
 //! No caller can stop others: not by a future that it parks or drops, a long step of SQLite, or a blocked runtime.
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::sync::{Arc, Once, mpsc};
 use std::task::Poll;
@@ -84,7 +85,7 @@ fn a_call_that_is_parked_or_dropped_at_any_point_stops_nobody() {
                     let before = number(&db, "SELECT count(*) FROM pair").await;
                     assert_eq!(before % 2, 0, "{place}");
                     if let Some(Err(error)) = futures_util::future::OptionFuture::from(parked).await {
-                        assert!(matches!(error, Error::RolledBack { .. } | Error::TooLong { .. }), "{place}: {error}");
+                        assert_matches!(error, Error::RolledBack { .. } | Error::TooLong { .. }, "{place}: {error}");
                         assert_eq!(number(&db, "SELECT count(*) FROM pair").await, before, "{place}");
                     }
                 }
@@ -120,7 +121,7 @@ fn a_write_on_the_leader_gets_a_task_and_its_deadline_only_if_it_is_slow() {
         assert_eq!((db.inner.tasks.len(), db.inner.forwarder.in_flight()), (tasks, 1));
         sleep(db.inner.forwarder.timeout() + second * 4).await;
         assert_eq!(db.inner.forwarder.in_flight(), 0, "also while its caller does not poll");
-        assert!(matches!(write.await, Err(Error::OutcomeUnknown { .. })));
+        assert_matches!(write.await, Err(Error::OutcomeUnknown { .. }));
     });
 }
 

@@ -3,6 +3,7 @@
 
 pub(super) mod generator;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -134,7 +135,7 @@ async fn check(cluster: &Cluster, receipts: &Receipts, what: &str) {
         }
         let integrity = db.sql("PRAGMA integrity_check", vec![], Consistency::Local).await.unwrap();
         let expected = vec![vec![Value::Text("ok".to_owned())]];
-        assert!(matches!(&integrity[0], QueryResult::Rows { rows, .. } if *rows == expected), "{what}: {integrity:?}");
+        assert_matches!(&integrity[0], QueryResult::Rows { rows, .. } if *rows == expected, "{what}: {integrity:?}");
     }
     let verification = cluster.db(1).verify().await.unwrap();
     let same = verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same);

@@ -1,5 +1,7 @@
 //! Dropping or rebuilding a table never loses child rows unless it asks to, and a copy never stores a column's name.
 
+use std::assert_matches;
+
 use super::virtual_time;
 use crate::harness::{Cluster, number, script};
 use crate::internal::{MIGRATION_MARKER, ModuleSchemas, Upgrade, level};
@@ -154,7 +156,7 @@ fn nobody_sees_or_commits_the_cascade_of_a_drop() {
         for way in [0, 1, 2, 4] {
             for copy in ["CREATE TABLE kept AS SELECT * FROM c", "INSERT INTO new SELECT p FROM c", "SELECT * FROM c"] {
                 let sql = format!("{COPY}; {copy}; DROP TABLE c");
-                assert!(matches!(run(&db, way, &sql).await, Err(Error::Refused { .. })), "way {way}: {sql}");
+                assert_matches!(run(&db, way, &sql).await, Err(Error::Refused { .. }), "way {way}: {sql}");
             }
         }
         cluster.wait_same().await;

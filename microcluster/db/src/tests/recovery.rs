@@ -1,5 +1,6 @@
 //! One member continues alone, from the data on its disk.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -100,5 +101,5 @@ async fn a_damaged_database_cannot_be_recovered() {
     std::fs::remove_dir_all(cluster.dir(1).join("log")).unwrap();
     std::fs::create_dir(cluster.dir(1).join("log")).unwrap();
     let error = recover(cluster.dir(1).to_owned()).await.unwrap_err();
-    assert!(matches!(error, OfflineError::Corrupt { .. }), "{error:?}");
+    assert_matches!(error, OfflineError::Corrupt { .. });
 }

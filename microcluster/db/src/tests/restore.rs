@@ -2,6 +2,8 @@
 
 mod round_trip;
 
+use std::assert_matches;
+
 use crate::database::RestoreFile;
 use crate::harness::{Cluster, until};
 use crate::raft::network::message::{RestoreFileStart, put_frame};
@@ -104,7 +106,7 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
     }
     let (path, rejected) =
         (file.path(), db.internal().restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err());
-    assert!(matches!(rejected, RestoreError::Members { .. }), "{rejected}");
+    assert_matches!(rejected, RestoreError::Members { .. }, "{rejected}");
     assert!(!path.exists(), "the file of a restore that was refused is removed");
 }
 
@@ -118,7 +120,7 @@ async fn a_restore_that_fails_changes_nothing() {
     let before = cluster.dump(1).await;
     let counter = Counter::new("SELECT max(a) FROM t", ["INSERT INTO t SELECT NULL WHERE ?1"]);
     let failed = db.internal().restore(file, restore_parameters(vec![counter]), |_| ()).await.unwrap_err();
-    assert!(matches!(failed, RestoreError::Database(Error::Constraint { .. })), "{failed:?}");
+    assert_matches!(failed, RestoreError::Database(Error::Constraint { .. }));
     assert_eq!(cluster.dump(1).await, before);
     db.execute("INSERT INTO t VALUES (3)", ()).await.unwrap();
     until("the state is readable", || async { db.linearize().await.is_ok() }).await;

@@ -1,5 +1,6 @@
 //! A majority continues from older copies of its files, and one member has the lost writes only in its log.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rusqlite::Connection;
@@ -118,7 +119,7 @@ fn a_conflict_at_the_last_entry_truncates_nothing_before_the_comparison() {
         let prev_log_id = db.inner.log.id_at(last.unwrap().index).await;
         let probe = AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
         let reply = cluster.db(3).inner.service.append(probe, false).await;
-        assert!(matches!(reply, Reply::Append(AppendResponse::Conflict)), "{reply:?}");
+        assert_matches!(reply, Reply::Append(AppendResponse::Conflict));
         assert_eq!((cluster.db(3).inner.log.ends().1, cluster.db(3).inner.log.vote()), (last, Some(vote)));
         cluster.heal();
         assert_kept(&mut cluster, 4).await;

@@ -1,5 +1,7 @@
 //! The pragmas and maintenance statements that services send.
 
+use std::assert_matches;
+
 use super::virtual_time;
 use crate::harness::{Cluster, scratch_dir, script};
 use crate::support::internal_handle::AsInternal;
@@ -68,7 +70,7 @@ fn a_denied_pragma_fails_and_leaves_the_session_usable() {
                 session.execute(begin, ()).await.unwrap();
                 let alone = session.execute(sql, ()).await.unwrap_err();
                 for error in [alone, session.batch(vec![Statement::new(sql)]).await.unwrap_err()] {
-                    assert!(matches!(error.error(), Error::Forbidden { .. }), "{sql}: {error}");
+                    assert_matches!(error.error(), Error::Forbidden { .. }, "{sql}: {error}");
                 }
                 session.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
                 session.execute(end, ()).await.unwrap();

@@ -1,5 +1,6 @@
 //! Schemas and statements that people bring from `sqlite3`, on several members.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -50,7 +51,7 @@ async fn date_functions_of_a_column_work_in_indexes_and_generated_columns() {
         ["INSERT INTO bill (at) SELECT datetime(at, 'localtime') FROM visit", "UPDATE bill SET at = time(at, 'utc')"]
     {
         let error = run(&db, sql).await.unwrap_err();
-        assert!(matches!(&error, Error::Refused { message } if message.contains("time zones")), "{sql}: {error:?}");
+        assert_matches!(&error, Error::Refused { message } if message.contains("time zones"), "{sql}: {error:?}");
     }
     assert_eq!(rows(&db, "SELECT count(datetime(at, 'localtime')) FROM bill").await, ["2"], "a read may use it");
     cluster.restart(2).await;
@@ -82,7 +83,7 @@ async fn views_can_use_full_text_search_and_table_valued_pragmas() {
     rows(&db, "CREATE VIEW local AS SELECT * FROM pragma_data_version; CREATE VIEW version AS SELECT sqlite_version()")
         .await;
     for sql in ["local", "version", "best"].map(|view| format!("INSERT INTO found SELECT * FROM {view}")) {
-        assert!(matches!(run(&db, &sql).await, Err(Error::Refused { .. })), "{sql}");
+        assert_matches!(run(&db, &sql).await, Err(Error::Refused { .. }), "{sql}");
     }
     members_agree(&cluster).await;
 }
@@ -105,9 +106,9 @@ async fn the_last_rowid_of_an_earlier_request_is_rejected() {
         // Twice, because the second run could use a cached statement.
         for _ in 0..2 {
             let error = run(&db, sql).await.unwrap_err();
-            assert!(matches!(&error, Error::Refused { message } if message.contains("RETURNING")), "{sql}: {error:?}");
+            assert_matches!(&error, Error::Refused { message } if message.contains("RETURNING"), "{sql}: {error:?}");
             let error = db.execute(child, ()).await.unwrap_err();
-            assert!(matches!(error, Error::Refused { .. }), "{error:?}");
+            assert_matches!(error, Error::Refused { .. });
         }
     }
     assert_eq!(rows(&db, "INSERT INTO t (parent) VALUES (1) RETURNING last_insert_rowid()").await, ["44"]);
@@ -157,7 +158,7 @@ async fn one_call_of_a_function_does_not_stop_the_writes() {
     let many = "INSERT INTO t WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 100000)
         SELECT sum(instr(text, x)) FROM n, (SELECT printf('%.*c', 8000000, 'a') AS text)";
     let error = run(&db.with_timeout(Duration::from_millis(300)), many).await.unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+    assert_matches!(error, Error::TooLong { .. });
+    assert!(began.elapsed() < Duration::from_mins(1), "{:?}", began.elapsed());
     members_agree(&cluster).await;
 }

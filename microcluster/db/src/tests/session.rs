@@ -1,5 +1,6 @@
 //! A session, compared with a connection of SQLite.
 
+use std::assert_matches;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -228,7 +229,7 @@ async fn a_session_keeps_the_permissions_of_its_handle() {
         run(&mut session, &format!("{begin}; SELECT * FROM t")).await.unwrap();
         session.batch(vec![Statement::new("SELECT * FROM t")]).await.unwrap();
         let error = run(&mut session, "SELECT * FROM child").await.unwrap_err();
-        assert!(matches!(error.error(), Error::Forbidden { .. }), "{error}");
+        assert_matches!(error.error(), Error::Forbidden { .. }, "{error}");
         assert!(run(&mut session, "DELETE FROM t").await.is_err());
         run(&mut session, end).await.unwrap();
     }

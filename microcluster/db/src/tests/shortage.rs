@@ -1,5 +1,6 @@
 //! Members that cannot apply a committed entry for a while.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::restore::{restore_parameters, taken};
@@ -47,8 +48,8 @@ async fn a_leader_that_cannot_apply_gives_way_and_catches_up() {
     until_needs(&short, Some(Need::EndOfFault)).await;
     assert_ne!(cluster.leader().await, leader);
     other.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
-    assert!(matches!(short.execute("INSERT INTO t VALUES (3)", ()).await, Err(Error::Busy { .. })));
-    assert!(matches!(short.linearize().await, Err(Error::Busy { .. })));
+    assert_matches!(short.execute("INSERT INTO t VALUES (3)", ()).await, Err(Error::Busy { .. }));
+    assert_matches!(short.linearize().await, Err(Error::Busy { .. }));
     assert!(local_count(&short).await <= 1);
 
     on_file(&cluster, leader, UNBLOCK);

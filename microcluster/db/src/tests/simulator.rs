@@ -58,7 +58,7 @@ const RUN: Duration = Duration::from_secs(150);
 /// A run that needs more CPU time is stuck in a loop.
 const CPU_SECONDS_MAX: u64 = 600;
 /// A run that takes longer has deadlocked. In CI, a run can get almost no CPU time until the other tests end.
-const REAL_TIME_MAX: Duration = Duration::from_secs(3_600);
+const REAL_TIME_MAX: Duration = Duration::from_hours(1);
 /// The seed and the seconds of a child process.
 const RUN_OF_CHILD: &str = "SIMULATOR_RUN";
 const RESULT: &str = "result: ";

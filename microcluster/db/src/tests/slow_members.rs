@@ -1,5 +1,6 @@
 //! A slow member catches up, delays no other, does not lead, and says what is wrong. On virtual time.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -105,7 +106,7 @@ fn a_long_write_on_the_followers_is_no_loss_of_the_quorum() {
         let read = tokio::spawn(async move { number(&follower, "SELECT count(*) FROM t").await });
         while timeout(Duration::from_secs(1), write(&leader, 0)).await.is_ok() {}
         let error = write(&leader, 0).await.unwrap_err();
-        assert!(matches!(error, Error::Busy { detail } if detail.contains("long write")), "{error:?}");
+        assert_matches!(error, Error::Busy { detail } if detail.contains("long write"));
         assert_eq!(cluster.db(2).internal().lag(), Some(Lag::LongWrite));
         (2..=3).for_each(|id| set_latency(id, WRITER, 0));
         assert!(read.await.unwrap() >= BACKLOG_ENTRIES_MAX as i64, "the read has waited");
@@ -256,7 +257,7 @@ fn requests_do_not_wait_for_a_hung_disk() {
             let closure = db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (1)", ()));
             let (read, begun, written) = tokio::join!(db.linearize(), db.begin(), closure);
             for error in [read.err(), begun.err(), written.err()] {
-                assert!(matches!(error, Some(Error::Busy { detail }) if detail.contains("disk")), "{error:?}");
+                assert_matches!(error, Some(Error::Busy { detail }) if detail.contains("disk"));
             }
             assert!(hung_at.elapsed() < Duration::from_millis(3_500), "{thread}: {:?}", hung_at.elapsed());
         });

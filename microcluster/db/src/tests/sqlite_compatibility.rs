@@ -1,6 +1,7 @@
 //! SQL from elsewhere: texts of `sqlite3`, of schema tools and of applications have the same effect as in SQLite
 //! itself, on all members.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::count;
@@ -193,7 +194,7 @@ async fn a_table_is_rebuilt_and_its_children_stay() {
     }
     let db = cluster.db(1);
     let error = run(&db, "PRAGMA foreign_keys=OFF; DELETE FROM parent WHERE id = 2").await.unwrap_err();
-    assert!(matches!(error, Error::Constraint { unique: false, .. }), "{error:?}");
+    assert_matches!(error, Error::Constraint { unique: false, .. });
     for word in ["row 3", "child", "parent_id", "table parent"] {
         assert!(error.to_string().contains(word), "{error}");
     }
@@ -288,11 +289,11 @@ fn statements_do_what_they_do_in_sqlite() {
         assert_eq!(told(&db, "INSERT INTO core_post DEFAULT VALUES RETURNING title").await, Value::Real(4.0));
         for reserved in ["core_cluster_other", "core_schema", "core_token_records", "microcluster_x"] {
             let error = run(&db, &format!("CREATE TABLE {reserved}(a)")).await.unwrap_err();
-            assert!(matches!(error, Error::Refused { .. }), "{reserved}: {error:?}");
+            assert_matches!(error, Error::Refused { .. }, "{reserved}: {error:?}");
         }
         let local = "CREATE TABLE l (id INTEGER PRIMARY KEY, at TEXT DEFAULT (datetime('now','localtime')))";
         let error = run(&db, local).await.unwrap_err();
-        assert!(matches!(&error, Error::Refused { message } if message.contains("time zones")), "{error:?}");
+        assert_matches!(&error, Error::Refused { message } if message.contains("time zones"));
         for (pragma, expected) in [
             ("PRAGMA journal_mode", Some("wal")),
             ("PRAGMA journal_mode=WAL", Some("wal")),
@@ -331,7 +332,7 @@ fn statements_do_what_they_do_in_sqlite() {
             "PRAGMA case_sensitive_like=ON",
         ] {
             let error = run(&db, rejected).await.unwrap_err();
-            assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
+            assert_matches!(error, Error::Refused { .. }, "{rejected}: {error:?}");
         }
         cluster.restart(1).await;
         assert_eq!(told(&cluster.db(1), "PRAGMA user_version").await, Value::Integer(3));

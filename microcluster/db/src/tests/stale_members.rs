@@ -1,5 +1,6 @@
 //! A member that has missed a write returns its old rows only where `doc/guarantees.md` allows it.
 
+use std::assert_matches;
 use std::io;
 
 use crate::harness::Cluster;
@@ -36,7 +37,7 @@ fn only_local_reads_and_successful_local_transactions_are_stale() {
             ("a transaction that only reads", db.try_transaction(count).await),
             ("a local transaction that fails", db.local_transaction(require_row).await),
         ] {
-            assert!(matches!(result, Err(Error::NoQuorum { .. })), "{call}: {result:?}");
+            assert_matches!(result, Err(Error::NoQuorum { .. }), "{call}: {result:?}");
         }
     });
 }

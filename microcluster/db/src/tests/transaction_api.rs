@@ -1,5 +1,7 @@
 //! The methods of both kinds of transaction.
 
+use std::assert_matches;
+
 use rusqlite::params_from_iter;
 
 use crate::harness::{Cluster, number};
@@ -51,7 +53,7 @@ async fn a_closure_has_the_methods_of_rusqlite() {
     let own = db.try_transaction(|tx| {
         tx.execute("DELETE FROM t", ()).map_err(AppError::from).and(Err::<(), _>(AppError::SoldOut))
     });
-    assert!(matches!(own.await, Err(AppError::SoldOut)));
+    assert_matches!(own.await, Err(AppError::SoldOut));
     assert_eq!(rows(&db).await, seen);
 }
 
@@ -94,7 +96,7 @@ async fn an_open_transaction_has_the_same_methods_and_is_send() {
         assert_eq!(tx.query_optional("SELECT id FROM t", (), first::<i64>).await?, None);
         let id: i64 = tx.query_row("INSERT INTO t(name) VALUES (?1) RETURNING id", params![name], first).await?;
         assert_eq!((id, tx.last_insert_rowid()), (1, 1));
-        assert!(matches!(tx.execute("INSERT INTO t(name) VALUES ('a')", ()).await, Err(Error::Constraint { .. })));
+        assert_matches!(tx.execute("INSERT INTO t(name) VALUES ('a')", ()).await, Err(Error::Constraint { .. }));
         let mut insert = tx.prepare("INSERT INTO t(name) VALUES (?1)").await?;
         let kept = tx.savepoint().await?;
         assert_eq!(insert.insert(params_from_iter(["b"])).await?, 2);
@@ -114,7 +116,7 @@ async fn an_open_transaction_has_the_same_methods_and_is_send() {
 async fn rolling_back_or_dropping_an_open_transaction_releases_the_lock() {
     let cluster = Cluster::with_schema(2, SCHEMA).await;
     for id in 1..=2 {
-        let db = cluster.db(id).with_timeout(std::time::Duration::from_secs(600));
+        let db = cluster.db(id).with_timeout(std::time::Duration::from_mins(10));
         let [rolled_back, dropped] = [true, false].map(async |is_explicit| {
             let tx = db.begin().await.unwrap();
             tx.execute("INSERT INTO t(name) VALUES ('x')", ()).await.unwrap();

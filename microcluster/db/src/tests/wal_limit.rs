@@ -1,5 +1,6 @@
 //! The limit of the write-ahead log.
 
+use std::assert_matches;
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -65,7 +66,7 @@ async fn until_running(db: &Database, statement: &str) {
 
 fn assert_gave_way(error: &Error, limit: &str) {
     let message = error.to_string();
-    assert!(matches!(error, Error::Cancelled { .. }), "{message}");
+    assert_matches!(error, Error::Cancelled { .. }, "{message}");
     assert!(message.contains(limit) && message.contains("--wal-limit"), "{message}");
 }
 

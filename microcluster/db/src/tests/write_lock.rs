@@ -2,6 +2,7 @@
 
 mod expired_lease;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -122,7 +123,7 @@ async fn what_a_closure_makes_of_its_abandoned_run_is_ignored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_do_not_wait_for_the_lock() {
     let cluster = Cluster::with_schema(3, COUNTER).await;
-    let holder = cluster.db(2).with_timeout(Duration::from_secs(60)).begin().await.unwrap();
+    let holder = cluster.db(2).with_timeout(Duration::from_mins(1)).begin().await.unwrap();
     holder.execute("UPDATE c SET n = 7", ()).await.unwrap();
     for db in (1..=3).map(|id| cluster.db(id)) {
         assert_eq!(number(&db, "SELECT n FROM c").await, 0);
@@ -142,7 +143,7 @@ fn a_transaction_that_decides_not_to_write_can_be_fresh() {
         let count = |tx: &Transaction<'_>| tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
         assert_eq!(behind.local_transaction(count).await.unwrap(), 0, "the released method reads the local replica");
         let (confirmed, begun) = tokio::join!(behind.try_transaction(count), behind.begin());
-        assert!(matches!(confirmed, Err(Error::NoQuorum { .. })), "{confirmed:?}");
+        assert_matches!(confirmed, Err(Error::NoQuorum { .. }));
         assert!(matches!(begun, Err(Error::NoQuorum { .. })));
         cluster.heal();
         assert_eq!(behind.try_transaction(count).await.unwrap(), 1);
@@ -207,13 +208,13 @@ fn writes_resume_when_the_holder_is_cut_off_and_its_transaction_fails() {
             let cluster = Cluster::with_schema(3, COUNTER).await;
             let leader = cluster.leader().await;
             let id = if is_leader { leader } else { leader % 3 + 1 };
-            let holder = cluster.db(id).with_timeout(Duration::from_secs(60)).begin().await.unwrap();
+            let holder = cluster.db(id).with_timeout(Duration::from_mins(1)).begin().await.unwrap();
             holder.execute("UPDATE c SET n = 100", ()).await.unwrap();
             cluster.isolate(id);
             assert_eq!(cluster.db(id % 3 + 1).local_transaction(increment).await.unwrap(), 0);
             cluster.heal();
             let error = holder.commit().await.unwrap_err();
-            assert!(matches!(error, Error::RolledBack { .. }), "{error:?}");
+            assert_matches!(error, Error::RolledBack { .. });
             assert_eq!(number(&cluster.db(id), "SELECT n FROM c").await, 1);
         }
     });
@@ -233,7 +234,7 @@ async fn a_closure_runs_again_after_it_has_lost_the_lock() {
             }
             Ok(n)
         };
-        db.with_timeout(Duration::from_secs(60)).local_transaction(closure).await
+        db.with_timeout(Duration::from_mins(1)).local_transaction(closure).await
     });
     until("the closure holds the lock", || async { runs.load(Ordering::SeqCst) == 1 }).await;
     cluster.cut_pipes();
@@ -293,7 +294,7 @@ fn a_membership_change_waits_for_the_holder() {
         let cluster = Cluster::with_schema(3, COUNTER).await;
         let leader = cluster.leader().await;
         let db = cluster.db(leader);
-        let holder = db.with_timeout(Duration::from_secs(60)).begin().await.unwrap();
+        let holder = db.with_timeout(Duration::from_mins(1)).begin().await.unwrap();
         holder.execute("UPDATE c SET n = 1", ()).await.unwrap();
         let mut change = db.internal().set_voters([leader].into()).boxed();
         assert!(timeout(Duration::from_millis(200), &mut change).await.is_err());
@@ -323,5 +324,5 @@ async fn a_closure_cannot_wait_for_another_write() {
 }
 
 fn claim() -> LockCall {
-    LockCall::Claim { origin: 1, waiting: Vec::new(), queue: Duration::from_secs(60) }
+    LockCall::Claim { origin: 1, waiting: Vec::new(), queue: Duration::from_mins(1) }
 }

@@ -42,7 +42,7 @@ pub struct Authorization {
     /// A procedure of the cluster has made its first write. It finishes, even if it revokes its own caller.
     is_procedure_started: AtomicBool,
     /// The requirements have held on a state with all writes that were acknowledged before the request.
-    is_settled: AtomicBool,
+    has_passed_barrier: AtomicBool,
     /// The request is a stream, which the owners of its requirements revoke when those change.
     is_monitored: AtomicBool,
     pub(super) is_unconfirmed: AtomicBool,
@@ -59,8 +59,8 @@ pub struct Requirement {
     pub review: Option<Arc<dyn Review>>,
     /// The cause to report.
     pub denial: Denial,
-    /// Applies only until the request has written or is [settled](Authorization::settle), because the request itself
-    /// may change the premise later.
+    /// Applies only until the request has written or passed a [barrier](Authorization::mark_barrier_passed), because
+    /// the request itself may change the premise later.
     pub is_initial: bool,
 }
 
@@ -142,7 +142,7 @@ impl Authorization {
 
     /// Adds a requirement for all later reads and writes.
     pub fn require(&self, requirement: Requirement) {
-        if !(requirement.is_initial && self.is_settled()) {
+        if !(requirement.is_initial && self.has_passed_barrier()) {
             self.requirements.lock().push(requirement);
         }
     }
@@ -199,13 +199,13 @@ impl Authorization {
     }
 
     /// Notes that the request has passed a read barrier or made a write.
-    pub fn settle(&self) {
-        self.is_settled.store(true, Ordering::Relaxed);
+    pub fn mark_barrier_passed(&self) {
+        self.has_passed_barrier.store(true, Ordering::Relaxed);
     }
 
-    /// Whether [`Authorization::settle`] was called.
-    pub fn is_settled(&self) -> bool {
-        self.is_settled.load(Ordering::Relaxed)
+    /// Whether [`Authorization::mark_barrier_passed`] was called.
+    pub fn has_passed_barrier(&self) -> bool {
+        self.has_passed_barrier.load(Ordering::Relaxed)
     }
 
     /// For a stream that has passed a read barrier: its reads skip the premises that would cost a query for each event.
@@ -261,7 +261,7 @@ impl Authorization {
     }
 
     pub(super) fn applies(&self, requirement: &Requirement) -> bool {
-        !(requirement.is_initial && self.is_settled())
+        !(requirement.is_initial && self.has_passed_barrier())
     }
 
     /// Visits this authorization and the enclosing ones, except those that exempt calls of this scope.
@@ -291,7 +291,7 @@ impl Authorization {
     pub(super) fn end_write(&self, scope: Scope, error: Option<&Error>) {
         self.for_each(scope, &mut |one| match error {
             None | Some(Error::ResultLost | Error::ResultMismatch { .. }) => {
-                one.settle();
+                one.mark_barrier_passed();
                 if one.is_procedure || scope == Scope::Core {
                     one.is_procedure_started.store(true, Ordering::Relaxed);
                 }

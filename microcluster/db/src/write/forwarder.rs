@@ -334,6 +334,7 @@ impl Drop for Ticket {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io;
     use std::pin::Pin;
 
@@ -385,12 +386,12 @@ mod tests {
             let caller = WriteContext::application(timeouts);
             let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)).into());
             let error = write().await.unwrap_err();
-            assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
+            assert_matches!(error, Error::OutcomeUnknown { .. }, "it was sent: {error:?}");
             let full = || peers.start(2, &peer(2).address, Call::Ping);
             let waiting: Vec<_> = std::iter::from_fn(|| full().ok()).collect();
             assert!(waiting.len() > 100, "{} calls wait", waiting.len());
             for error in [write().await.map(drop), forwarder.read_index().await.map(drop)].map(Result::unwrap_err) {
-                assert!(matches!(error, Error::Busy { .. }), "{error:?}");
+                assert_matches!(error, Error::Busy { .. });
             }
         });
     }

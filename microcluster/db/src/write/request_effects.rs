@@ -7,7 +7,7 @@ use super::task_scope::Requester;
 use crate::entry::Error;
 
 /// `outcome` is whether the write has committed a change, or its error.
-pub(super) fn settle(effect: Effect, outcome: Result<bool, &Error>) {
+pub(super) fn record_outcome(effect: Effect, outcome: Result<bool, &Error>) {
     match outcome {
         Ok(true) | Err(Error::OutcomeUnknown { .. } | Error::ResultLost | Error::ResultMismatch { .. }) => {}
         Ok(false) => effect.withdraw(),

@@ -294,7 +294,7 @@ impl Transactions {
     /// Starts a transaction that the caller drives statement by statement.
     pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a WriteContext) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
         Box::pin(async move {
-            caller.settled().await;
+            caller.wait_for_writes().await;
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
             self.catch_up(caller).await?;
             let fenced = self.forwarder.fenced(caller);

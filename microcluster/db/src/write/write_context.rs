@@ -59,9 +59,9 @@ impl WriteContext {
     }
 
     /// Waits until each earlier write of the session has committed, or never will.
-    pub async fn settled(&self) {
+    pub async fn wait_for_writes(&self) {
         if let Some(order) = &self.order {
-            order.settled().await;
+            order.wait_for_writes().await;
         }
     }
 
@@ -157,7 +157,7 @@ impl Default for WriteOrder {
 }
 
 impl WriteOrder {
-    pub(super) async fn settled(&self) {
+    pub(super) async fn wait_for_writes(&self) {
         if !self.0.is_empty() {
             Box::pin(self.0.wait()).await;
         }

@@ -1,5 +1,7 @@
 //! String formatting: `'%s has %d'.format([name, count])`.
 
+use data_encoding::{HEXLOWER, HEXUPPER};
+
 use super::strings::quote;
 use super::{Arguments, Row, conversion};
 use crate::EvaluationError;
@@ -113,5 +115,5 @@ fn in_base(letter: char, value: u64) -> String {
 }
 
 fn hexadecimal(letter: char, bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| if letter == 'x' { format!("{byte:02x}") } else { format!("{byte:02X}") }).collect()
+    if letter == 'x' { HEXLOWER.encode(bytes) } else { HEXUPPER.encode(bytes) }
 }

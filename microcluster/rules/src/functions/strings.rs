@@ -35,8 +35,7 @@ pub(super) const TEXTS: &[Row] = &[
         // The last match that begins at the position or before it.
         let Some(from) = start(a)? else { return Ok(Value::Int(-1)) };
         let (text, wanted) = (a.text(0)?, a.text(1)?);
-        let end = text.len().min(from.saturating_add(wanted.len()));
-        let end = (end..=text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len());
+        let end = text.ceil_char_boundary(from.saturating_add(wanted.len()));
         position(text, 0, |text| {
             text[..end].rmatch_indices(wanted).map(|(start, _)| start).find(|start| *start <= from)
         })

@@ -1,6 +1,7 @@
 //! The SQL that applies and records an sqlx migration. Nothing before the migration's text has a line break, so that
 //! errors have the line numbers of its file.
 
+use data_encoding::HEXLOWER;
 use microcluster::client::sql::statements;
 use microcluster_db::internal::Pragma;
 use sqlx_core::migrate::Migration;
@@ -22,7 +23,7 @@ pub(crate) fn create_table(table: &str) -> String {
 /// Adds a migration's row, which fails if it exists. An execution time of -1 would mark it as unchecked.
 pub(crate) fn record(table: &str, migration: &Migration) -> String {
     let (version, description) = (migration.version, migration.description.replace('\'', "''"));
-    let checksum: String = migration.checksum.iter().map(|byte| format!("{byte:02x}")).collect();
+    let checksum = HEXLOWER.encode(&migration.checksum);
     format!(
         "INSERT INTO {table} (version, description, success, checksum, execution_time) \
          VALUES ({version}, '{description}', TRUE, x'{checksum}', 0); "

@@ -111,6 +111,8 @@ impl fmt::Debug for SqliteRow {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -120,7 +122,7 @@ mod tests {
             let column = |ordinal| SqliteColumn { ordinal, name: format!("c{}", ordinal / 2), type_info: type_info() };
             let columns = Columns { list: (0..count).map(column).collect(), positions: OnceLock::new() };
             assert_eq!(columns.position("c1").unwrap(), 3);
-            assert!(matches!(columns.position("C1"), Err(Error::ColumnNotFound(_))));
+            assert_matches!(columns.position("C1"), Err(Error::ColumnNotFound(_)));
             assert_eq!(columns.positions.get().map(HashMap::len), indexed);
         }
     }

@@ -19,7 +19,7 @@ impl TemporaryCluster {
     pub async fn database(&self) -> Result<Database, Error> {
         if self.0.get().is_none() {
             // Parallel tests overload the machine, which must not roll their transactions back.
-            let limit = std::time::Duration::from_secs(60);
+            let limit = std::time::Duration::from_mins(1);
             let timeouts = WriteTimeouts::default().execution(limit).idle(limit).queue(limit);
             let cluster = Arc::clone(&self.0);
             // On its own runtime, because the test's clock may be paused.

@@ -29,7 +29,7 @@ const SCHEMA: &str = "
     CREATE TABLE ports (host INTEGER NOT NULL REFERENCES hosts, number INTEGER)";
 
 /// Long enough for an overloaded machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Starts a cluster, and returns the pool of its first member.
 async fn start(members: usize) -> (Cluster, SqlitePool) {

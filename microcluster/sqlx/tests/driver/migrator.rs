@@ -1,5 +1,7 @@
 //! `Migrator::run`, `#[sqlx::test]`, and the pragmas of migrations.
 
+use std::assert_matches;
+
 use microcluster::testing::Cluster;
 use sqlx::SqlitePool;
 use sqlx::cluster::{SchemaOptions, schema_with};
@@ -25,9 +27,9 @@ async fn concurrent_runs_apply_each_migration_once(pool: SqlitePool) {
     tokio::try_join!(migrator.run(&pool), migrator.run(&pool), migrator.run(&pool)).unwrap();
 
     let failed = folder(&[first, second, (3, "DELETE FROM t; DROP TABLE missing")]).run(&pool).await;
-    assert!(matches!(failed, Err(MigrateError::ExecuteMigration(_, 3))), "{failed:?}");
+    assert_matches!(failed, Err(MigrateError::ExecuteMigration(_, 3)));
     let edited = folder(&[first, (2, "")]).run(&pool).await;
-    assert!(matches!(edited, Err(MigrateError::VersionMismatch(2))), "{edited:?}");
+    assert_matches!(edited, Err(MigrateError::VersionMismatch(2)));
     let mut tx = pool.begin().await.unwrap();
     folder(&[first, second, (3, "DELETE FROM t")]).run(&mut tx).await.unwrap();
     tx.rollback().await.unwrap();

@@ -1,5 +1,7 @@
 //! Queries, scripts, streams and errors.
 
+use std::assert_matches;
+
 use futures_util::{StreamExt, TryStreamExt};
 use microcluster::db::{self, Consistency};
 use sqlx::error::ErrorKind;
@@ -29,7 +31,7 @@ async fn rows_map_to_structs_tuples_and_scalars() {
     let find = |id: i64| sqlx::query_as::<_, Host>("SELECT * FROM hosts WHERE id = ?").bind(id);
     assert_eq!(find(2).fetch_one(&pool).await.unwrap(), Host { id: 2, label: "b".to_owned(), is_up: None });
     assert_eq!(find(9).fetch_optional(&pool).await.unwrap(), None);
-    assert!(matches!(find(9).fetch_one(&pool).await, Err(sqlx::Error::RowNotFound)));
+    assert_matches!(find(9).fetch_one(&pool).await, Err(sqlx::Error::RowNotFound));
 
     let stream = sqlx::query_as::<_, (i32, Option<bool>)>("SELECT id, is_up FROM hosts ORDER BY id").fetch(&pool);
     assert_eq!(stream.try_collect::<Vec<_>>().await.unwrap(), [(1, Some(true)), (2, None), (3, Some(false))]);
@@ -37,8 +39,8 @@ async fn rows_map_to_structs_tuples_and_scalars() {
     let row = sqlx::query("SELECT name, is_up, 7 AS name FROM hosts ORDER BY id").fetch_one(&pool).await.unwrap();
     assert_eq!((row.get::<&str, _>(0), row.get::<i64, _>("name")), ("a", 7));
     assert_eq!(row.columns().iter().map(|c| c.type_info().name()).collect::<Vec<_>>(), ["TEXT", "BOOLEAN", "NULL"]);
-    assert!(matches!(row.try_get::<i64, _>("rack"), Err(sqlx::Error::ColumnNotFound(_))));
-    assert!(matches!(row.try_get::<i64, _>(3), Err(sqlx::Error::ColumnIndexOutOfBounds { .. })));
+    assert_matches!(row.try_get::<i64, _>("rack"), Err(sqlx::Error::ColumnNotFound(_)));
+    assert_matches!(row.try_get::<i64, _>(3), Err(sqlx::Error::ColumnIndexOutOfBounds { .. }));
 
     let statement = pool.prepare("SELECT name FROM hosts WHERE id = ?".into_sql_str()).await.unwrap();
     assert_eq!((statement.column("name").ordinal(), statement.parameters()), (0, Some(sqlx::Either::Right(1))));
@@ -74,7 +76,7 @@ async fn parameters_and_scripts_bind_as_in_sqlx() {
     // A stream has the rows before the error, and the script stops there.
     let script = "SELECT name FROM hosts WHERE id = 1; SELECT nonsense; DELETE FROM hosts";
     let steps: Vec<_> = sqlx::raw_sql(script).fetch(&pool).collect().await;
-    assert!(matches!(&steps[..], [Ok(row), Err(_)] if row.get::<&str, _>(0) == "a"), "{steps:?}");
+    assert_matches!(&steps[..], [Ok(row), Err(_)] if row.get::<&str, _>(0) == "a", "{steps:?}");
     assert_eq!(names(&pool).await, ["a", "b", "c"]);
 }
 
@@ -102,7 +104,7 @@ async fn errors_have_the_kinds_codes_and_texts_of_sqlite() {
     assert_eq!(error, "error returned from database: (code: 2067) UNIQUE constraint failed: hosts.name");
 
     let error = pool.execute("DELETE FROM core_schema").await.unwrap_err().into_database_error().unwrap();
-    assert!(matches!(error.downcast_ref::<SqliteError>().cluster_error(), db::Error::Refused { .. }), "{error}");
+    assert_matches!(error.downcast_ref::<SqliteError>().cluster_error(), db::Error::Refused { .. }, "{error}");
 
     let error = SqlitePool::connect("sqlite:app.db").await.unwrap_err().to_string();
     assert!(error.contains("sqlx::cluster::pool"), "{error}");
@@ -131,5 +133,5 @@ async fn pools_continue_after_a_failover() {
     assert_eq!(names(&local).await, ["a", "b"]);
 
     cluster.member_mut((leader + 1) % 3).stop().await;
-    assert!(matches!(add(&first, "c").await, Err(sqlx::Error::Io(_))));
+    assert_matches!(add(&first, "c").await, Err(sqlx::Error::Io(_)));
 }

@@ -1,5 +1,6 @@
 //! Transactions and savepoints.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -32,7 +33,7 @@ async fn savepoints_commit_roll_back_and_drop() {
     add(&mut *kept, "b").await.unwrap();
     add(&mut *kept, "b").await.unwrap_err();
     // Neither a rejected nor a cancelled `begin` affects the enclosing levels.
-    assert!(matches!(kept.begin_with("BEGIN").await, Err(sqlx::Error::InvalidSavePointStatement)));
+    assert_matches!(kept.begin_with("BEGIN").await, Err(sqlx::Error::InvalidSavePointStatement));
     drop(kept.begin().now_or_never());
     kept.commit().await.unwrap();
 
@@ -54,7 +55,7 @@ async fn an_abandoned_transaction_releases_the_lock() {
     add(&pool, "a").await.unwrap();
     drop(connection.begin().now_or_never());
     add(&pool, "b").await.unwrap();
-    assert!(matches!(connection.begin_with("SELECT 1").await, Err(sqlx::Error::BeginFailed)));
+    assert_matches!(connection.begin_with("SELECT 1").await, Err(sqlx::Error::BeginFailed));
     assert!(!connection.is_in_transaction());
 
     // A large pool rolls back a transaction that SQL has left open.

@@ -44,7 +44,7 @@ use crate::tasks::Tasks;
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 const SHARE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long another member may take for a request of the Core API, in addition to the time for hooks.
-const CORE_TIMEOUT: Duration = Duration::from_secs(60);
+const CORE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Added to the timeout of a handler, for the round trip to the other member.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of hooks that one request runs in sequence. A removal runs one before and one after.
@@ -409,12 +409,12 @@ mod tests {
 
     #[test]
     fn forwarding_takes_longer_than_the_handler_may_take() {
-        let hook_timeout = Duration::from_secs(900);
+        let hook_timeout = Duration::from_mins(15);
         for route in route_table().iter().filter(|route| route.placement.may_forward()) {
             let of_route = timeout(route, hook_timeout);
             assert!(of_route > HOOKS_MAX * hook_timeout, "{}: {of_route:?}", route.path);
             let action = |timeout| Route { owner: Owner::Application, timeout, ..route.clone() };
-            let limit = Duration::from_secs(3600);
+            let limit = Duration::from_hours(1);
             assert!(timeout(&action(Some(limit)), hook_timeout) > limit);
             assert_eq!(timeout(&action(None), hook_timeout), Duration::MAX);
         }

@@ -15,7 +15,7 @@ use crate::error::Error;
 /// A body that sustains this many bytes per second never times out.
 const RATE_MIN: u32 = 8 << 10;
 /// Keeps deadlines from overflowing.
-const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the request body did not arrive within {0:?}, and was slower than {rate} KiB/s", rate = RATE_MIN >> 10)]

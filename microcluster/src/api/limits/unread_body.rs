@@ -25,7 +25,7 @@ use crate::api::context::RequestContext;
 
 /// The limits on draining a body: the most bytes, the total time, and the longest pause between two chunks.
 pub(super) const DRAIN_BYTES_MAX: usize = 64 << 20;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_mins(1);
 const DRAIN_PAUSE_MAX: Duration = Duration::from_secs(5);
 const _: () = assert!(DRAIN_PAUSE_MAX.as_millis() < DRAIN_TIMEOUT.as_millis());
 /// The maximum number of bytes that are drained for an unknown client, or for a request that succeeded.

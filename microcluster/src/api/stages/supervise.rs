@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -113,12 +114,13 @@ async fn detached(
 ) -> Response {
     let route = Arc::clone(route);
     let task = async move {
-        let unfinished = Unfinished(&route);
+        // The client may have left, so nobody else would learn that a shutdown drops the handler.
+        let unfinished = DropGuard::new(&*route, log_dropped);
         let response = match revocation {
             Some(revocation) => revocation.finish(work).await,
             None => work.await,
         };
-        std::mem::forget(unfinished);
+        DropGuard::dismiss(unfinished);
         response
     };
     let done = tasks.detached("request", task.in_current_span()).await;
@@ -129,15 +131,6 @@ async fn detached(
 fn panicked(route: &Route, panic: &(dyn Any + Send)) -> Response {
     tracing::error!(path = &*route.path, panic = panic_message(panic), "a handler panicked");
     Error::hidden(format!("the handler panicked: {}", panic_message(panic))).into_response()
-}
-
-/// Logs a detached handler that a shutdown drops. Its client may have left, so nobody else would learn of it.
-struct Unfinished<'a>(&'a Route);
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        log_dropped(self.0);
-    }
 }
 
 fn log_dropped(route: &Route) {

@@ -167,7 +167,7 @@ mod tests {
             let now = Timestamp::from_unix_seconds(at(member)).unwrap();
             let pair = ca.issue(cluster.clone(), CaMode::Full, &names, now).unwrap();
             let lifetime = pair.certificate.expires_at.since(pair.certificate.valid_from).unwrap();
-            assert!(lifetime < Duration::from_secs(398 * 86_400), "{lifetime:?}");
+            assert!(lifetime < Duration::from_hours(398 * 24), "{lifetime:?}");
             let (leaf, name) = (&pair.chain()[0], "a.example".try_into().unwrap());
             let now = UnixTime::since_unix_epoch(Duration::from_secs(at(client).cast_unsigned()));
             microcluster_client::verify_server_certificate(leaf, &pair.chain()[1..], &roots, &name, now)

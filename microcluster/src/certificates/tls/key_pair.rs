@@ -330,6 +330,8 @@ fn dns_name(name: &GeneralName<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn generate(name: &str) -> KeyPair {
@@ -407,19 +409,19 @@ mod tests {
         let (one, two) = (generate("one"), generate("two"));
         let parse = |cert: &str, key: &str| KeyPair::parse(cert, &key.into()).unwrap_err();
         let (cert, key) = (&one.certificate.pem, one.key_pem().expose());
-        assert!(matches!(parse(cert, two.key_pem().expose()), KeyPairError::Mismatch(_)));
-        assert!(matches!(parse("garbage", key), KeyPairError::Certificate(_)));
-        assert!(matches!(parse(cert, "garbage"), KeyPairError::Key));
-        assert!(matches!(parse(cert, ""), KeyPairError::Key));
+        assert_matches!(parse(cert, two.key_pem().expose()), KeyPairError::Mismatch(_));
+        assert_matches!(parse("garbage", key), KeyPairError::Certificate(_));
+        assert_matches!(parse(cert, "garbage"), KeyPairError::Key);
+        assert_matches!(parse(cert, ""), KeyPairError::Key);
         let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        assert!(matches!(parse(broken, key), KeyPairError::Certificate(CertificateError::X509(_))));
+        assert_matches!(parse(broken, key), KeyPairError::Certificate(CertificateError::X509(_)));
         // Certificate and key in one file, as some servers want them.
         let other = "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n";
         let short = key.replace("-----BEGIN PRIVATE", "---BEGIN PRIVATE");
         for both in [format!("{cert}{key}"), format!("{key}{cert}"), format!("{cert}{short}"), format!("{cert}{other}")]
         {
             let rejected = parse(&both, key);
-            assert!(matches!(rejected, KeyPairError::Certificate(CertificateError::NotAlone(_))), "{rejected}");
+            assert_matches!(rejected, KeyPairError::Certificate(CertificateError::NotAlone(_)), "{rejected}");
             assert!(!rejected.to_string().contains(key.lines().nth(1).unwrap()), "{rejected}");
         }
         let chain = format!("one:\n{cert}\ntwo:\n{}", two.certificate.pem);

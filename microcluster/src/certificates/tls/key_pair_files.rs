@@ -171,6 +171,8 @@ impl Replacement {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::certificates::tls::Generate;
 
@@ -236,6 +238,6 @@ mod tests {
         assert!(rejected.contains("server.key") && rejected.contains("server.crt"), "{rejected}");
         fs::write(&paths.certificate, &two.pair.certificate.pem).unwrap();
         let rejected = load(&dir, "server").unwrap_err();
-        assert!(matches!(rejected, LoadError::KeyPair { source: KeyPairError::Mismatch(_), .. }), "{rejected}");
+        assert_matches!(rejected, LoadError::KeyPair { source: KeyPairError::Mismatch(_), .. }, "{rejected}");
     }
 }

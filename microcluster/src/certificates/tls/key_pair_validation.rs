@@ -258,7 +258,7 @@ mod tests {
     fn validity_depends_on_the_given_time() {
         let (issuer, ca) = authority();
         let made = signed(&issuer, &["a.example"], (-1, 1));
-        let later = Timestamp::now().checked_add(Duration::from_secs(2 * 86_400)).unwrap();
+        let later = Timestamp::now().checked_add(Duration::from_hours(2 * 24)).unwrap();
         assert_fails(check(&made.certificate, &made.key, &ca, later), 400, "the certificate expired");
     }
 

@@ -460,7 +460,7 @@ mod tests {
     #[test]
     fn a_joiner_is_overdue_after_the_timeout() {
         let rows = [row(1, Voter), row(2, Pending)];
-        let (mut since, start, timeout) = (HashMap::new(), Instant::now(), Duration::from_secs(60));
+        let (mut since, start, timeout) = (HashMap::new(), Instant::now(), Duration::from_mins(1));
         let mut overdue = |rows, now| overdue(rows, &mut since, now, timeout);
         assert!(overdue(&rows[..], start).is_empty());
         assert!(overdue(&rows, start + timeout / 2).is_empty());

@@ -10,7 +10,7 @@ use crate::membership::local::LocalMember;
 use crate::membership::tables::members::MemberRow;
 
 /// The member limits the wait by its own drain timeout. This only ends a call that it never responds to.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
+const CALL_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Waits up to the member's drain timeout, and returns a warning for each request that is still running.
 pub(super) async fn drain(local: &LocalMember, row: &MemberRow) -> Vec<String> {

@@ -240,6 +240,8 @@ fn last_number(abandoned: &[AbandonedJoin]) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::RowRole::{Leaving, Pending, Rebuilding, Spare, Voter};
     use super::*;
     use crate::membership::tables::members::tests::row;
@@ -287,7 +289,7 @@ mod tests {
         let rows = [row(1, Voter), row(2, Voter)];
         let mut record = KnownMembersFile::of(&rows[0], &rows[..1]);
         record.note(2, &rows[1].identity, false);
-        assert!(matches!(record.changes(&rows, 2, false)[..], [DueHook::Joined(2, _)]));
-        assert!(matches!(record.changes(&rows[..1], 2, false)[..], [DueHook::Left(2, _)]));
+        assert_matches!(record.changes(&rows, 2, false)[..], [DueHook::Joined(2, _)]);
+        assert_matches!(record.changes(&rows[..1], 2, false)[..], [DueHook::Left(2, _)]);
     }
 }

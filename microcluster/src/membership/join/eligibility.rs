@@ -166,6 +166,8 @@ fn has_unknown_updates(joiner: &ModuleVersions, newest: &ModuleVersions) -> bool
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::certificates::tls::{Generate, KeyPair};
     use crate::membership::join::token_encoding::new_secret;
@@ -235,7 +237,7 @@ mod tests {
         f.members[1].identity.address = "127.0.0.1:9009".parse().unwrap();
         assert_eq!(f.admit(), Ok(Admission { token_id: 1, earlier: Some(Earlier::Other(7)) }), "another address");
         f.members[1].role = RowRole::Voter;
-        assert!(matches!(f.admit(), Err(Rejection::NameTaken { .. })));
+        assert_matches!(f.admit(), Err(Rejection::NameTaken { .. }));
     }
 
     #[test]
@@ -249,7 +251,7 @@ mod tests {
             rejected(&|f| f.joiner.secret = new_secret()),
             Rejection::Token(InvalidToken::Unknown { .. })
         ));
-        assert!(matches!(rejected(&|f| f.joiner.secret = "".into()), Rejection::Token(InvalidToken::Unknown { .. })));
+        assert_matches!(rejected(&|f| f.joiner.secret = "".into()), Rejection::Token(InvalidToken::Unknown { .. }));
         assert!(matches!(
             rejected(&|f| f.joiner.secret = f.tokens[1].secret.clone()),
             Rejection::Token(InvalidToken::ForOther { token_name, .. }) if token_name == "c3"
@@ -270,7 +272,7 @@ mod tests {
             rejected(&|f| f.joiner.fingerprint = Fingerprint::of_pem(&f.members[0].identity.certificate).unwrap()),
             Rejection::CertificateTaken { member } if member == "c1"
         ));
-        assert!(matches!(rejected(&|f| f.cluster.internal = 0), Rejection::Upgrading));
+        assert_matches!(rejected(&|f| f.cluster.internal = 0), Rejection::Upgrading);
         assert!(matches!(
             rejected(&|f| f.joiner.versions.schema_internal = 2),
             Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "2" && cluster == "1"
@@ -322,6 +324,6 @@ mod tests {
         f.joiner.serves_since = Some(f.cluster.clone());
         assert!(f.admit().is_ok(), "the new version");
         f.joiner.versions.schema_external = 2;
-        assert!(matches!(f.admit(), Err(Rejection::VersionDiffers { .. })), "a join begins no upgrade");
+        assert_matches!(f.admit(), Err(Rejection::VersionDiffers { .. }), "a join begins no upgrade");
     }
 }

@@ -42,9 +42,9 @@ use crate::tasks::blocking;
 /// Pause before a retry.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long one request to confirm this joiner may take, plus the time for hooks. The joiner catches up meanwhile.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
+const CONFIRM_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a confirmed joiner waits until its own replica shows it as a member.
-const AWAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const AWAIT_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long one request to remove this node after a failed hook may take, plus the time for hooks.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one request to drop a joiner that gives up may take.

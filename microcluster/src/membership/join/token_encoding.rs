@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
+use data_encoding::HEXLOWER;
 use microcluster_client::{Address, Fingerprint, Secret};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -77,7 +78,7 @@ fn parse(json: &[u8]) -> Result<JoinToken, String> {
 /// Makes the secret of a new token.
 pub(crate) fn new_secret() -> Secret {
     let bytes: [u8; SECRET_LENGTH / 2] = rand::rng().random();
-    Secret::new(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    Secret::new(HEXLOWER.encode(&bytes))
 }
 
 /// Whether a text has the form of a secret.

@@ -12,7 +12,7 @@ use crate::membership::local::LocalMember;
 use crate::membership::tables::tokens::{IS_UNUSED, TokenRow, add, name_taken, unused};
 
 /// A token grants membership, so one that was forgotten must not stay valid.
-const DEFAULT_LIFETIME: Duration = Duration::from_secs(3 * 3600);
+const DEFAULT_LIFETIME: Duration = Duration::from_hours(3);
 
 /// Issues, lists and revokes join tokens.
 pub(crate) struct JoinTokens {

@@ -232,7 +232,7 @@ mod tests {
     fn a_member_is_absent_by_name_by_silence_or_since_an_earlier_upgrade() {
         let row = view(1, &[(1, RowRole::Voter, 1)], &[]).rows.remove(0);
         let absence = |cluster, is_named, seconds: Option<u64>| {
-            absence(&row, &level_of(cluster), is_named, seconds.map(Duration::from_secs), Some(Duration::from_secs(60)))
+            absence(&row, &level_of(cluster), is_named, seconds.map(Duration::from_secs), Some(Duration::from_mins(1)))
         };
         assert_eq!(absence(1, false, None), None, "without the setting, the upgrade waits for ever");
         assert_eq!(absence(1, false, Some(61)), None);

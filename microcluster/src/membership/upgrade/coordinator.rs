@@ -26,7 +26,7 @@ const DECIDING_TABLES: [&str; 4] = [TABLE, migrations::TABLE, "core_cluster_memb
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Pause before the first retry. It doubles with each failure of the same update.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(600));
+const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, Duration::from_mins(10));
 /// Pause before the next comparison of all members, while an upgrade to another SQLite waits for equal rows.
 const SETTLE_PAUSE: Duration = Duration::from_secs(2);
 /// Pause after a change, so that one run handles many changes.
@@ -257,7 +257,7 @@ impl Coordinator {
         let finally = if from.sqlite == to.sqlite {
             String::new()
         } else {
-            let Some(finally) = upgrades.settle_rows(&view).await? else {
+            let Some(finally) = upgrades.reconcile_rows(&view).await? else {
                 // The pause is necessary, because the comparison writes a log entry, which wakes this task.
                 self.postponed = Some(Postponed { to, next: Instant::now() + SETTLE_PAUSE, backoff: BACKOFF });
                 return Ok(());

@@ -28,7 +28,7 @@ impl Upgrades {
 
     /// Makes the rows of all members match those of the member that was upgraded last, before the cluster changes its
     /// SQLite version. Returns the SQL to run with that change, or `None` while some members' rows differ.
-    pub(super) async fn settle_rows(&self, view: &VersionView) -> Result<Option<String>, db::Error> {
+    pub(super) async fn reconcile_rows(&self, view: &VersionView) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
         let verification = self.system_db.internal().verify_against(last.id).await?;
         if verification.internal().verdict(last.id) != Some(&Verdict::Same) {

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
+use data_encoding::HEXLOWER;
 use microcluster_client::Timestamp;
 
 use super::checksummed_archive::ArchiveError;
@@ -51,7 +52,7 @@ pub use point_in_time_selection::Restorable;
 /// use microcluster::{BackupBucket, BackupSchedule, Daemon};
 ///
 /// let bucket = BackupBucket::open("s3://backups/production")?.encrypted("/etc/product/backup.key")?;
-/// let daily = BackupSchedule::every(Duration::from_secs(24 * 3600)).kept(7);
+/// let daily = BackupSchedule::every(Duration::from_hours(24)).kept(7);
 /// let daemon = Daemon::builder("/var/lib/product").backups_to(bucket, daily);
 /// # let _ = daemon;
 /// # Ok::<(), microcluster::BackupError>(())
@@ -251,7 +252,7 @@ impl BackupBucket {
 
     /// The key ID in hexadecimal.
     pub(super) fn key_label(&self) -> Option<String> {
-        self.key.as_ref().map(|key| key.id().iter().map(|byte| format!("{byte:02x}")).collect())
+        self.key.as_ref().map(|key| HEXLOWER.encode(key.id()))
     }
 }
 

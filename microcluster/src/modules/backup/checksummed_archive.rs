@@ -4,6 +4,7 @@
 
 use std::io::{self, BufReader, Read, Write};
 
+use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use microcluster_client::BackupDescription;
@@ -66,7 +67,7 @@ fn sums(description: &[u8], state_digest: Digest) -> String {
 }
 
 fn hex(hash: Digest) -> String {
-    hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(hash.as_ref())
 }
 
 #[cfg(test)]

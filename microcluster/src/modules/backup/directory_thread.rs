@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 /// How long work may make no progress until it is reported. The final sync of a large file counts as one step.
-const STALL_MAX: Duration = Duration::from_secs(180);
+const STALL_MAX: Duration = Duration::from_mins(3);
 /// How long a shutdown waits for cancelled work to remove its temporary file, and how often it checks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
@@ -124,7 +124,7 @@ mod tests {
             assert_eq!(thread.stall(), None, "slow work is not stalled");
             assert!(writes());
         }
-        sleep(Duration::from_secs(24 * 3600)).await;
+        sleep(Duration::from_hours(24)).await;
         let stall = thread.stall().unwrap();
         assert!(stall.starts_with("writing a backup to /share has made no progress for 1440 minutes"), "{stall}");
         assert!(writes());

@@ -18,7 +18,7 @@ use crate::support::logging::escape::shell_word;
 
 const SUFFIX: &str = ".tar.gz";
 /// Clocks always differ slightly. A backup that is dated further ahead comes from a wrong clock.
-const AHEAD_MAX: Duration = Duration::from_secs(3600);
+const AHEAD_MAX: Duration = Duration::from_hours(1);
 
 /// The backups of one member.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use crate::supervisor::{Attempt, Period, Periodic, RetryPolicy, Schedule, Task};
 /// The file in the state directory with the stamp from the import or the join, which reveals changes across restarts.
 const RECORD: &str = state_files::IMPORTED_FILE;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Watches the file on every member: on one that has joined, a library would create it.
 pub(crate) async fn watch_imported_file(state: State, task: Arc<Task>) {

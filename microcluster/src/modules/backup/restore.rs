@@ -75,7 +75,7 @@ const DROPPED_CREDENTIALS: &str = state_files::REPLACED_CREDENTIALS;
 /// The most entries in each list of a report.
 const REPORTED_MAX: usize = 10_000;
 /// How long a restore waits for the file's missing migrations. They continue after that.
-const MIGRATIONS_TIMEOUT: Duration = Duration::from_secs(600);
+const MIGRATIONS_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// What restores on this member need.
 #[derive(Debug)]

@@ -128,6 +128,8 @@ fn begun<'a>(mut source: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn Read + 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use flate2::Compression;
     use flate2::write::GzEncoder;
 
@@ -208,6 +210,6 @@ mod tests {
             assert!(unpack(Cursor::new(zipped), &to).is_err());
             drop(std::fs::remove_file(&to));
         }
-        assert!(matches!(unpack(io::empty(), &to), Err(SourceError::Empty)));
+        assert_matches!(unpack(io::empty(), &to), Err(SourceError::Empty));
     }
 }

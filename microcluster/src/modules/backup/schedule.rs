@@ -35,9 +35,9 @@ use crate::supervisor::{Attempt, FirstRun, Period, Periodic, Schedule, Task};
 use crate::support::metrics::{Metrics, number};
 
 /// The longest time between two scans of the directory, and after a failed backup.
-const PAUSE_MAX: Duration = Duration::from_secs(600);
+const PAUSE_MAX: Duration = Duration::from_mins(10);
 /// The newest backup is late once it is this much older than two intervals.
-const LATE_AFTER: Duration = Duration::from_secs(3600);
+const LATE_AFTER: Duration = Duration::from_hours(1);
 /// How often a missing disk is looked for.
 const MOUNT_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Records where the last backup is, in the state directory.
@@ -432,6 +432,7 @@ fn ensure_space(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -439,7 +440,7 @@ mod tests {
 
     #[test]
     fn old_backups_and_missing_ones_are_late() {
-        const HOUR: Duration = Duration::from_secs(3600);
+        const HOUR: Duration = Duration::from_hours(1);
         let at = |text: &str| text.parse::<Timestamp>().unwrap();
         let late = |newest: Option<&str>, up| late(24 * HOUR, newest.map(at), up, at("2026-01-10T00:00:00Z"));
         assert_eq!(late(Some("2026-01-08T00:00:00Z"), 100 * HOUR), None);
@@ -465,7 +466,7 @@ mod tests {
             ensure_space(&files, &database, 1000, kept, now).map(|beside| beside.is_some())
         };
         assert!(check(2000, 7).unwrap());
-        assert!(matches!(check(1999, 7), Err(MakeError::Space(_))), "the size of the first one is not known");
+        assert_matches!(check(1999, 7), Err(MakeError::Space(_)), "the size of the first one is not known");
         let [.., newest] = [1, 2, 3].map(|day| write(&files, &format!("2026-01-0{day}T00:00:00Z")));
         let needed = 1000 + newest.metadata().unwrap().len();
         assert!(check(needed, 3).unwrap());

@@ -17,7 +17,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for another member that asks concurrently, and for one that is making a backup.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 /// After this time, a member makes its backup alongside another one, which may hang.
-const WAIT_MAX: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// Whether this member makes a backup.
 #[derive(Debug, Default)]

@@ -45,7 +45,7 @@ use displaced_writes::Comparisons;
 use status::{ShippingState, Work};
 
 /// A cluster without writes records that in the bucket after this time.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(30));
 /// The leader checks the owner of the prefix once per this many log intervals, and at least once a minute.
@@ -172,7 +172,7 @@ impl Shipping {
     }
 
     fn check_interval(&self) -> Duration {
-        (self.schedule.log_interval * LOG_INTERVALS_PER_CHECK).min(Duration::from_secs(60))
+        (self.schedule.log_interval * LOG_INTERVALS_PER_CHECK).min(Duration::from_mins(1))
     }
 
     /// Interrupts the waits of the leader, so that it ships immediately. Returns the number of this request.

@@ -45,7 +45,7 @@ const ATTEMPTS_MAX: usize = 10;
 /// use microcluster::Feed;
 /// use microcluster::changes::Kept;
 ///
-/// let hour = Kept { age: Duration::from_secs(3600), ..Kept::default() };
+/// let hour = Kept { age: Duration::from_hours(1), ..Kept::default() };
 /// let daemon = microcluster::Daemon::builder("/var/lib/myapp")
 ///     .feed("inventory", ["hosts", "racks"])
 ///     .feed("jobs", Feed::of(["jobs"]).kept(hour));

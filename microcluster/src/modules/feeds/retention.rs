@@ -21,7 +21,7 @@ const CHUNKS_MIN: u64 = 20;
 /// Pause between two looks at a busy history.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for the age of a change.
-const AGE_WAIT_MAX: Duration = Duration::from_secs(3600);
+const AGE_WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// The retention limits of a history. The leader deletes the oldest changes as soon as any limit is exceeded.
 #[doc(alias = "Retention")]
@@ -37,7 +37,7 @@ pub struct Kept {
 
 impl Default for Kept {
     fn default() -> Self {
-        Kept { age: Duration::from_secs(24 * 3600), changes: 100_000, bytes: 64 << 20 }
+        Kept { age: Duration::from_hours(24), changes: 100_000, bytes: 64 << 20 }
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(removed(&mut chunks(none, 5000, 1 << 20), 0), None);
         assert_eq!(removed(&mut chunks(Kept { changes: 100, ..none }, 1000, 1), 0), Some(900));
         assert_eq!(removed(&mut chunks(Kept { bytes: 1000, ..none }, 1000, 10), 0), Some(900));
-        let mut aged = chunks(Kept { age: Duration::from_secs(60), ..none }, 500, 1);
+        let mut aged = chunks(Kept { age: Duration::from_mins(1), ..none }, 500, 1);
         assert_eq!(removed(&mut aged, 500_000), Some(440), "steady writes must not keep old changes");
         assert_eq!(aged.due_in(500_000), Duration::from_secs(3));
     }

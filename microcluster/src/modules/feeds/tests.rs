@@ -1,5 +1,6 @@
 //! Tests of histories on in-process clusters: readers, subscribers and retention.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Wake, Waker};
@@ -49,7 +50,7 @@ async fn write(database: &Database, texts: std::ops::Range<i64>) {
 /// The next texts, each the number of its change.
 async fn expect(subscriber: &mut Follower<String>, numbers: std::ops::Range<i64>) {
     for number in numbers {
-        let change = tokio::time::timeout(Duration::from_secs(60), subscriber.next()).await;
+        let change = tokio::time::timeout(Duration::from_mins(1), subscriber.next()).await;
         let change = change.unwrap_or_else(|_| panic!("{number} does not come")).unwrap();
         assert_eq!((change.as_str(), subscriber.number()), (number.to_string().as_str(), number));
     }
@@ -204,7 +205,7 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
     write(&database, 1..101).await;
     let mut slow = events.follow(50).await.unwrap();
     let mut quick = events.follow(100).await.unwrap();
-    assert!(matches!(events.follow(101).await, Err(FollowError::NeverGiven { after: 101, newest: 100 })));
+    assert_matches!(events.follow(101).await, Err(FollowError::NeverGiven { after: 101, newest: 100 }));
 
     events.history.jump(&database, 1000).await.unwrap();
     write(&database, 1001..1003).await;
@@ -224,7 +225,7 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
         Ok(mut subscriber) => subscriber.next().await.map(|_| ()),
         Err(error) => Err(error),
     };
-    assert!(matches!(reported, Err(FollowError::NeverGiven { after: 1002, newest: 0 })), "{reported:?}");
+    assert_matches!(reported, Err(FollowError::NeverGiven { after: 1002, newest: 0 }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -258,7 +259,7 @@ async fn a_history_runs_again_after_a_rebuild() {
     write(&database, 1..3).await;
     expect(&mut events.follow(0).await.unwrap(), 1..3).await;
     events.tasks.shutdown().await;
-    assert!(matches!(events.follow(0).await, Err(FollowError::Database(Error::ShuttingDown))));
+    assert_matches!(events.follow(0).await, Err(FollowError::Database(Error::ShuttingDown)));
     let (history, open) = (events.history.clone(), database.clone());
     events.tasks.spawn(async move { history.run(&open).await });
     until("followers are served again", || async { events.follow(0).await.is_ok() }).await;

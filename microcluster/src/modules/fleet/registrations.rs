@@ -33,13 +33,13 @@ pub(crate) use polls::Polls;
 /// The maximum number of waiting or rejected machines.
 const REGISTRATIONS_MAX: usize = 2048;
 /// A registration is deleted after this long without a request from its machine.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
+const FORGOTTEN_AFTER: Duration = Duration::from_hours(24);
 /// How often the leader checks for stale registrations.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
+const CLEANUP_INTERVAL: Duration = Duration::from_mins(10);
 /// How long an approved machine may take to join.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+const TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 /// The shortest and the longest pause between two requests of a machine.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 /// The total request rate of all machines. Above it, they are told to poll less often.
 const REQUESTS_PER_SECOND: u32 = 16;
 

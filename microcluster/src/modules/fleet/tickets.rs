@@ -22,7 +22,7 @@ use crate::membership::tables::registrations;
 use crate::modules::fleet::Fleet;
 
 /// The lifetime of a ticket whose request states none.
-const DEFAULT_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+const DEFAULT_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// The maximum number of tickets.
 const TICKETS_MAX: usize = 256;
 /// The table that members watch to keep their copy of the key pair up to date.

@@ -22,7 +22,7 @@ const JOBS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 64;
 /// The shortest and the longest interval of a job.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const INTERVAL_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// A job. Cheap to clone.
 #[derive(Clone)]

@@ -109,7 +109,6 @@ async fn grace(state: &State, node: &Node) {
 
 /// The error without what is over the limit.
 fn cut(mut error: String) -> String {
-    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|end| error.is_char_boundary(*end));
-    error.truncate(end.unwrap_or_default());
+    error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
     error
 }

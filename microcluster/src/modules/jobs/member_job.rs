@@ -31,7 +31,7 @@ use crate::node::Node;
 use crate::state::{LoadedValue, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
 tokio::task_local! {
     /// The name of the member job that the current task runs.

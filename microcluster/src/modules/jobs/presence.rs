@@ -28,7 +28,7 @@ const NAMES_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 255;
 /// The shortest and the longest time between two beats.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
-const PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
+const PERIOD_MAX: Duration = Duration::from_hours(24);
 /// How long a heartbeat may take to reach a leader, on a LAN. A failover takes less.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before another attempt, unless the leader changes.

@@ -6,9 +6,9 @@ use microcluster_client::Backoff;
 
 /// The initial backoff, which doubles with each further failure, and its maximum.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 const RECOVERY_TIME_MIN: Duration = Duration::from_secs(5);
-const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The backoff after this many consecutive failures. Jitter does not shorten it below the first delay.
 pub(super) fn pause(interval: Duration, failures: u32) -> Duration {

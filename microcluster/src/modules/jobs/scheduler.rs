@@ -22,7 +22,7 @@ use crate::state::{PreviousRun, State};
 use crate::supervisor::Task;
 
 /// How often a waiting persistent job reads the cluster time, which can jump, unlike a timer.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// For how long a member may assume that it is still the job runner. No election is faster.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_millis(500);
 

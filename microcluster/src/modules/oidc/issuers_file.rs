@@ -224,6 +224,8 @@ fn scopes() -> Several<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -268,7 +270,7 @@ mod tests {
             ("require: {}\n  ca-file:", "`ca-file` has no value"),
         ] {
             let mistakes = mistakes(rules);
-            assert!(matches!(&mistakes[..], [only] if only.contains(reason)), "{rules}: {mistakes:?}");
+            assert_matches!(&mistakes[..], [only] if only.contains(reason), "{rules}: {mistakes:?}");
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::support::http_client::Web;
 use crate::tasks::blocking;
 
 /// A key that the issuer has withdrawn is rejected after this time at the latest.
-const READ_INTERVAL: Duration = Duration::from_secs(300);
+const READ_INTERVAL: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two attempts, because any client can cause one with a token that no key fits.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -203,6 +203,8 @@ impl From<TokenError> for Error {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use serde_json::json;
 
@@ -261,16 +263,16 @@ mod tests {
             assert_eq!(groups_with(rules, claims()).as_deref(), Ok(""), "{rules}");
         }
         for rules in ["users: {b@x: admins}", "groups: {dev: admins}", "require: ", "scopes: email"] {
-            assert!(matches!(groups_with(rules, claims()), Err(TokenError::Unlisted { .. })), "{rules}");
+            assert_matches!(groups_with(rules, claims()), Err(TokenError::Unlisted { .. }), "{rules}");
         }
-        assert!(matches!(groups_with("groups: {ops: a}", json!({"hasgroups": true})), Err(TokenError::Omitted(_))));
+        assert_matches!(groups_with("groups: {ops: a}", json!({"hasgroups": true})), Err(TokenError::Omitted(_)));
     }
 
     #[test]
     fn a_mistake_in_the_file_denies_the_access_in_doubt() {
         for rules in ["require: {org: }", "require: {org: ''}", "require: {org: a, org: b}"] {
             for org in [json!(null), json!(""), json!("a"), json!("b")] {
-                assert!(matches!(groups_with(rules, json!({"org": org})), Err(TokenError::Required { .. })), "{rules}");
+                assert_matches!(groups_with(rules, json!({"org": org})), Err(TokenError::Required { .. }), "{rules}");
             }
         }
         assert_eq!(groups_with("users: {a@x: [a, b], a@x: [b, admins]}", json!({})).as_deref(), Ok("b"));

@@ -13,7 +13,7 @@ use crate::tasks::Tasks;
 
 const SESSIONS_MAX: usize = 256;
 /// Long enough for a person at a prompt. A transaction with the write lock also has the write timeouts.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 pub(crate) struct HeldSessions {
     slots: FairShare,

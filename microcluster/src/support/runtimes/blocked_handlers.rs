@@ -12,7 +12,7 @@ use crate::supervisor::Task;
 /// How long one poll may take, and how often the threads are checked.
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// How often one handler is logged at most.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 type Slot = Mutex<Option<RunningPoll>>;
 

@@ -15,7 +15,7 @@ use tracing_core::callsite::Identifier;
 use tracing_core::span::Current;
 
 /// How often each of openraft's warnings and errors is logged at most.
-const INTERVAL: Duration = Duration::from_secs(300);
+const INTERVAL: Duration = Duration::from_mins(5);
 
 thread_local! {
     static INSTALLED: RefCell<Option<DefaultGuard>> = const { RefCell::new(None) };

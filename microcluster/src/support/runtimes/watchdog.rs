@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use crate::supervisor::Supervisor;
 
 /// How long the thread may be stuck.
-pub(super) const STUCK_MAX: Duration = Duration::from_secs(60);
+pub(super) const STUCK_MAX: Duration = Duration::from_mins(1);
 /// How often the thread records that it runs.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a thread that seems stuck gets to run a task. Kubernetes' probes time out after a second by default.

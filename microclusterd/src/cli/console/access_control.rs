@@ -10,6 +10,7 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use microcluster::axum::extract::{ConnectInfo, Path, Request, State};
 use microcluster::axum::http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
 use microcluster::axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -82,8 +83,7 @@ impl AccessControl {
 
 /// 256 random bits, as text for an address.
 fn secret() -> String {
-    let bytes: [u8; 32] = rand::random();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&rand::random::<[u8; 32]>())
 }
 
 /// GET `/open/{key}`: trades the key of a link for a cookie.

@@ -16,7 +16,7 @@ use crate::cli::terminal::exit_code::about_member;
 use crate::cli::terminal::program_name::named;
 
 /// How long a new machine may take to join.
-const TOKEN_TIME: Duration = Duration::from_secs(3 * 3600);
+const TOKEN_TIME: Duration = Duration::from_hours(3);
 
 #[derive(Deserialize)]
 pub(super) struct Removal {

@@ -15,8 +15,8 @@ use crate::cli::connection::target_selection::Context;
 /// The beginning of the names of the users that consoles make.
 const USER_PREFIX: &str = "microctl-console-";
 /// How long a token works, and so how long a console that was killed leaves one.
-const TOKEN_TIME: Duration = Duration::from_secs(15 * 60);
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const TOKEN_TIME: Duration = Duration::from_mins(15);
+const RENEWAL_INTERVAL: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) enum Credential {

@@ -57,12 +57,12 @@ A transaction that blocks other writers times out; --timeout gives it longer.
 Without BEGIN, the statements of one input run as one transaction.
 ";
 /// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
 /// What running statements wait for.
 const AWAITED: &str = "the result";
 const CANCEL_ON_DISCONNECT: &str = "microcluster-cancel-on-disconnect";
 /// How long each transaction of a script or an import may run.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const LOAD_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use crate::cli::terminal::output::note;
 
 /// How long a member may take to start, also on a machine under load.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a member may take to end before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lines of a member's log that are shown after a failure.

@@ -12,7 +12,7 @@ use super::cluster::{Cluster, free_addresses};
 use crate::cli::terminal::output::print;
 
 /// The timeout for an election or a member job, and the pause between two tries.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Characters of a token that are shown.
 const TOKEN_SHOWN: usize = 24;

@@ -22,7 +22,7 @@ use crate::cli::terminal::output::{note, print};
 /// How long another member may take to tell its address.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_USER: &str = "kubectl";
-const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+const TOKEN_TIME: Duration = Duration::from_hours(30 * 24);
 /// How many valid credentials the cluster allows a user.
 const CREDENTIALS_MAX: usize = 32;
 

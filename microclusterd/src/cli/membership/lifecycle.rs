@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_bare_number_is_seconds() {
         assert_eq!(seconds("10"), Ok(Duration::from_secs(10)));
-        assert_eq!(seconds("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(seconds("2m"), Ok(Duration::from_mins(2)));
         assert_eq!(seconds("-1"), Err(DurationError::Form));
     }
 }

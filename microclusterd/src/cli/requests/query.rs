@@ -26,7 +26,7 @@ use response::Printer;
 
 /// The body stays in memory, because a remote's client may have to send it to several members.
 const BODY_BYTES_MAX: u64 = 256 << 20;
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The arguments of `query`, which calls any route. An application adds them to its own commands, under any name.
 #[derive(Debug, Args)]

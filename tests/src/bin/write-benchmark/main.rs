@@ -48,7 +48,7 @@ use workload::Workload;
 /// How many long transactions of each kind run next to the inserts.
 const LONG_TRANSACTIONS: usize = 20;
 /// The time limit of a step that reads or writes a whole database.
-const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);
+const STEP_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Benchmark of inserts, reads, contended transactions, failover, overload and recovery
 #[derive(Parser)]

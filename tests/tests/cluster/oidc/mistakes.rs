@@ -1,5 +1,6 @@
 //! Mistakes in configuration files keep a new daemon from starting, but not a member.
 
+use std::assert_matches;
 use std::fs;
 
 use cluster_tests::{TestCluster, address_free, microctl};
@@ -43,5 +44,5 @@ async fn a_member_starts_with_them_and_denies_the_access_in_doubt() {
 
     let new = microcluster::Daemon::builder(site.folder.path().join("new")).issuers(Issuers::read(&issuers).unwrap());
     let error = new.start().await.unwrap_err();
-    assert!(matches!(&error, StartError::Setting { reason } if reason.contains("issuers.yaml")), "{error}");
+    assert_matches!(&error, StartError::Setting { reason } if reason.contains("issuers.yaml"), "{error}");
 }

@@ -25,7 +25,7 @@ use super::tree::{ROOT, Tree};
 
 const CAPACITY_BYTES: usize = 8 << 30;
 /// How long the kernel may keep what it knows of a node. All changes go through the kernel, except for a power cut.
-const CACHED: Duration = Duration::from_secs(3600);
+const CACHED: Duration = Duration::from_hours(1);
 
 pub struct Disk {
     state: Arc<Mutex<State>>,

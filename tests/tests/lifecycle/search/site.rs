@@ -23,7 +23,7 @@ use super::plan::{Action, Command, FaultKind, Round};
 use crate::lifecycle::journal::{EXTRA_RESPONSE_TIME, join_as};
 
 /// How long a command may take after the faults have ended. It may wait as long for its turn.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
 
 pub struct Site {
     pub cluster: Cluster,

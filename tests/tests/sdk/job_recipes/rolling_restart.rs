@@ -22,7 +22,7 @@ async fn roll(state: State) -> Result<()> {
         let sql = "SELECT member FROM restarts ORDER BY rowid LIMIT 1";
         while let Some(member) = database.query_as::<String>(Consistency::Linearizable, sql, ()).await?.pop() {
             // `status` reports a step that takes longer. The default is 30 s.
-            let client = state.connect()?.member(&member)?.client.timeout(Duration::from_secs(600));
+            let client = state.connect()?.member(&member)?.client.timeout(Duration::from_mins(10));
             client.query::<()>(Method::POST, "/1.0/restart", ()).await?;
             database.execute("DELETE FROM restarts WHERE member = ?1", (member,)).await?;
         }

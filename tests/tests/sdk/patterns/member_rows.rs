@@ -39,6 +39,6 @@ pub async fn machines(database: &Database) -> Result<Vec<(String, String)>> {
 }
 
 pub fn application(builder: Builder) -> Builder {
-    let (tables, interval) = (["core_machines", "kinds"], Duration::from_secs(3600));
+    let (tables, interval) = (["core_machines", "kinds"], Duration::from_hours(1));
     builder.schema([MACHINES_TABLE, KINDS]).hooks(Facts).member_job("register", tables, interval, register)
 }

@@ -66,7 +66,7 @@ pub fn application(builder: Builder, release: usize, runs: &Arc<Runs>) -> Builde
         .feed("items", ["items"])
         .cache("items", ["items"], load)
         .shared(runs.clone())
-        .persistent_job("billing", Duration::from_secs(86_400), async |state: State| {
+        .persistent_job("billing", Duration::from_hours(24), async |state: State| {
             state.shared::<Runs>().unwrap().billing.fetch_add(1, Ordering::SeqCst);
             Ok(())
         })

@@ -1,5 +1,6 @@
 //! The application does not use restored tables before their migrations have run.
 
+use std::assert_matches;
 use std::io::Cursor;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -31,7 +32,7 @@ async fn work(database: Database, names: &AtomicI64, written: &AtomicI64) -> ! {
     let insert = "INSERT INTO leases VALUES (?1, 5000)";
     let check = |result: Result<Option<i64>, Error>| match result {
         Ok(wrong) => assert_eq!(wrong, Some(0), "a read has seen rows in the wrong unit"),
-        Err(error) => assert!(matches!(error, Error::Busy { .. }), "{error}"),
+        Err(error) => assert_matches!(error, Error::Busy { .. }, "{error}"),
     };
     loop {
         let name = names.fetch_add(1, Ordering::Relaxed);

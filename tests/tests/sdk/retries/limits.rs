@@ -23,7 +23,7 @@ async fn a_full_caller_is_reported_and_an_admin_can_delete_its_finished_records(
 
     assert_fails(shop.delete_operations("user shop", Duration::ZERO).await, 403, "admins");
     assert_fails(admin.delete_operations("shop", Duration::ZERO).await, 404, "`user NAME`");
-    assert_eq!(admin.delete_operations("user shop", Duration::from_secs(3600)).await.unwrap(), 0);
+    assert_eq!(admin.delete_operations("user shop", Duration::from_hours(1)).await.unwrap(), 0);
     microctl_at(member.dir(), &["operations", "delete", "user shop"]).await.done();
     assert_eq!(
         count(member, "core_cluster_operations").await,
@@ -35,7 +35,7 @@ async fn a_full_caller_is_reported_and_an_admin_can_delete_its_finished_records(
 
 #[tokio::test]
 async fn a_shorter_retention_applies_only_to_new_records_and_retry_after_is_true() {
-    let retention = Arc::new(Mutex::new(Duration::from_secs(3600)));
+    let retention = Arc::new(Mutex::new(Duration::from_hours(1)));
     let shared = Arc::clone(&retention);
     let mut cluster = Cluster::start(1, move |builder| {
         application(builder).operation_records_max(2).operation_retention(*shared.lock().unwrap())

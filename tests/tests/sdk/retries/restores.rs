@@ -85,7 +85,7 @@ async fn keyed_sql_neither_repeats_nor_confirms_an_undone_write() {
 const RENAME: &str = "UPDATE items SET name = coalesce(name, '') || 'order'";
 
 fn with_billing(builder: Builder) -> Builder {
-    builder.persistent_job("billing", Duration::from_secs(30 * 86_400), async |state: State| {
+    builder.persistent_job("billing", Duration::from_hours(30 * 24), async |state: State| {
         Ok(state.database()?.execute(INSERT, [None::<i64>]).await.map(drop)?)
     })
 }

@@ -166,7 +166,7 @@ async fn an_abandoned_handler_cannot_write_even_after_the_retention() {
 
 #[tokio::test]
 async fn a_removal_waits_for_requests_unless_it_is_forced_or_their_own() {
-    let (cluster, workshop) = start(4, |builder| builder.drain_timeout(Duration::from_secs(3600))).await;
+    let (cluster, workshop) = start(4, |builder| builder.drain_timeout(Duration::from_hours(1))).await;
     let client = cluster.member(0).client().timeout(cluster_tests::DEADLINE);
     cluster.member(3).client().query::<Value>(Method::POST, "/1.0/plain", "leave").await.unwrap();
     workshop.hold(true);

@@ -206,7 +206,7 @@ impl Test {
         let credentials = [with(&self.valid, Valid), with(&self.revoked, Invalid)].concat();
         self.table.check(row("leaving", Serves::Nothing, credentials, extra.clone())).await;
         drop(held);
-        member.app().ready(Duration::from_secs(60)).await.unwrap();
+        member.app().ready(Duration::from_mins(1)).await.unwrap();
         open.assert_closed("no cluster").await;
         self.table.check(row("no cluster", Serves::Nothing, with(&self.valid, Invalid), extra.clone())).await;
 

@@ -1,5 +1,6 @@
 //! Watches, caches and member jobs follow the tables behind the names that they list and read.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -41,7 +42,7 @@ async fn a_watch_follows_the_tables_behind_a_name_and_rejects_an_unknown_one() {
 
     let (database, other) = (settled(member).await, cluster.member(0).state().database().unwrap());
     let error = timeout(DEADLINE, database.watch_rows(["keys", "kyes"]).changed()).await.unwrap().unwrap_err();
-    assert!(matches!(&error, Error::Sql { message } if message.contains("\"kyes\"")), "{error}");
+    assert_matches!(&error, Error::Sql { message } if message.contains("\"kyes\""), "{error}");
 
     // The replica may not have the new table yet.
     let mut watch = database.watch_rows(["active", "later"]);
@@ -82,7 +83,7 @@ async fn a_member_job_follows_an_unlisted_table() {
     let shared = Arc::clone(&seen);
     let cluster = Cluster::start(1, move |builder| {
         let seen = Arc::clone(&shared);
-        builder.schema([SCHEMA]).member_job("count", ["unsuspended"], Duration::from_secs(3600), move |state: State| {
+        builder.schema([SCHEMA]).member_job("count", ["unsuspended"], Duration::from_hours(1), move |state: State| {
             let seen = Arc::clone(&seen);
             async move {
                 let count = state.database()?.query_row_as(Local, "SELECT count(*) FROM search", ()).await?;

@@ -282,6 +282,8 @@ impl Resources {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn level(policy: &AuditPolicy, verb: &str, group: &str, resource: &str, namespace: &str) -> Level {
@@ -338,7 +340,7 @@ rules:
             let rules = format!("rules:\n- level: None\n  {selector}\n- level: Metadata");
             let policy = AuditPolicy::parse(&format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rules}")).unwrap();
             assert_eq!(level(&policy, "get", "", "secrets", "n"), Level::Metadata);
-            assert!(matches!(&policy.mistakes[..], [only] if only.contains("rule 1") && only.contains(key)));
+            assert_matches!(&policy.mistakes[..], [only] if only.contains("rule 1") && only.contains(key));
         }
     }
 

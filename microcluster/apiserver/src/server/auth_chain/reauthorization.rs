@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The longest sleep before an expiry, because the cluster's time can be corrected meanwhile.
-const EXPIRY_SLEEP_MAX: Duration = Duration::from_secs(60);
+const EXPIRY_SLEEP_MAX: Duration = Duration::from_mins(1);
 
 /// A request that has passed the checks, with everything that they need to run again.
 #[derive(Clone)]

@@ -28,7 +28,7 @@ pub(super) fn empty_lists(kind: &Kind, object: &Value) -> Vec<&'static str> {
     names.filter(|name| object[name].as_array().is_some_and(Vec::is_empty)).collect()
 }
 
-/// Most objects lack none, and need no copy.
+/// Whether a nullable field is missing. If none is, the object needs no copy.
 fn lacks_any(of: &Type, value: &Value) -> bool {
     match value {
         Value::Array(items) => items.iter().any(|item| lacks_any(of, item)),

@@ -1,5 +1,7 @@
 //! Application admission rules, which mutate or reject writes.
 
+use std::assert_matches;
+
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, CustomResourceExt};
 use microcluster::axum::http::Request;
@@ -123,7 +125,7 @@ async fn an_action_is_a_path_below_the_object() {
     assert_eq!(response, json!({"zone": "east", "seconds": 5, "by": "system:admin"}));
     for (name, body, code) in [("h1", json!({}), 422), ("h2", json!({"seconds": 5}), 404)] {
         let rejected = post(name, body).await.expect_err("a refusal");
-        assert!(matches!(&rejected, kube::Error::Api(status) if status.code == code), "{rejected}");
+        assert_matches!(&rejected, kube::Error::Api(status) if status.code == code, "{rejected}");
     }
     let list = client.list_api_group_resources("fleet.example/v1").await.expect("the kinds");
     assert!(list.resources.iter().any(|resource| resource.name == "hosts/reboot" && resource.verbs == ["create"]));

@@ -1,5 +1,7 @@
 //! Server-side apply with the typed client: several controllers share an object.
 
+use std::assert_matches;
+
 use kube::api::{Patch, PatchParams};
 use kube::{Api, CustomResourceExt, ResourceExt};
 use microcluster::testing::Cluster;
@@ -26,7 +28,7 @@ async fn controllers_share_an_object() {
 
     let zone = config(json!({"spec": {"zone": "west"}}));
     let rejected = hosts.patch("h1", &sizer, &zone).await.expect_err("a conflict");
-    assert!(matches!(&rejected, kube::Error::Api(status) if status.is_conflict()), "{rejected}");
+    assert_matches!(&rejected, kube::Error::Api(status) if status.is_conflict(), "{rejected}");
     let moved = hosts.patch("h1", &sizer.clone().force(), &zone).await.expect("a host in the west");
     assert_eq!(moved.spec.zone, "west");
 

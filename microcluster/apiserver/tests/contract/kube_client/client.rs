@@ -1,5 +1,6 @@
 //! The typed client and its watcher, in-process and over TLS.
 
+use std::assert_matches;
 use std::pin::pin;
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -60,32 +61,32 @@ async fn use_hosts(client: Client, namespace: &str) {
     let created = hosts.create(&post, &host("h1", "east")).await.expect("a new host");
     assert_eq!((created.namespace().as_deref(), created.metadata.generation), (Some(namespace), Some(1)));
     let again = hosts.create(&post, &host("h1", "east")).await.expect_err("the name is taken");
-    assert!(matches!(&again, kube::Error::Api(status) if status.is_already_exists()), "{again}");
+    assert_matches!(&again, kube::Error::Api(status) if status.is_already_exists(), "{again}");
     assert!(hosts.get_opt("h2").await.expect("an answer").is_none());
 
     let mut events = pin!(watcher(hosts.clone(), watcher::Config::default()));
     let mut next = async || events.next().await.expect("an event").expect("no error");
-    assert!(matches!(next().await, Event::Init));
-    assert!(matches!(next().await, Event::InitApply(host) if host.name_any() == "h1"));
-    assert!(matches!(next().await, Event::InitDone));
+    assert_matches!(next().await, Event::Init);
+    assert_matches!(next().await, Event::InitApply(host) if host.name_any() == "h1");
+    assert_matches!(next().await, Event::InitDone);
 
     let patch = Patch::Merge(json!({"metadata": {"labels": {"rack": "r7"}}, "spec": {"disks": 3}}));
     let patched = hosts.patch("h1", &PatchParams::default(), &patch).await.expect("a patched host");
     assert_eq!(patched.spec.disks, Some(3));
-    assert!(matches!(next().await, Event::Apply(host) if host.spec.disks == Some(3)));
+    assert_matches!(next().await, Event::Apply(host) if host.spec.disks == Some(3));
     let old = hosts.replace("h1", &post, &created).await.expect_err("an old version");
-    assert!(matches!(&old, kube::Error::Api(status) if status.is_conflict()), "{old}");
+    assert_matches!(&old, kube::Error::Api(status) if status.is_conflict(), "{old}");
     let up = Patch::Merge(json!({"status": {"up": true}}));
     let patched = hosts.patch_status("h1", &PatchParams::default(), &up).await.expect("a status");
     assert!(patched.status.is_some_and(|status| status.up));
-    assert!(matches!(next().await, Event::Apply(host) if host.status.is_some()));
+    assert_matches!(next().await, Event::Apply(host) if host.status.is_some());
 
     let of_rack = ListParams::default().labels("rack=r7");
     assert_eq!(hosts.list(&of_rack).await.expect("a list").items.len(), 1);
     let metadata = hosts.list_metadata(&of_rack).await.expect("a list of metadata");
     assert_eq!(metadata.items[0].name_any(), "h1");
     hosts.delete("h1", &DeleteParams::default()).await.expect("a deletion");
-    assert!(matches!(next().await, Event::Delete(host) if host.name_any() == "h1"));
+    assert_matches!(next().await, Event::Delete(host) if host.name_any() == "h1");
     let rest: Vec<Host> = hosts.list(&ListParams::default()).await.expect("a list").items;
     assert!(rest.is_empty());
 }
@@ -130,7 +131,7 @@ async fn hooks_can_use_the_kinds_of_the_product() {
     assert_eq!(all.len(), 1);
     // Streams work too.
     let mut events = pin!(watcher(hosts, watcher::Config::default()));
-    assert!(matches!(events.try_next().await.expect("no error"), Some(Event::Init)));
+    assert_matches!(events.try_next().await.expect("no error"), Some(Event::Init));
 }
 
 #[tokio::test]

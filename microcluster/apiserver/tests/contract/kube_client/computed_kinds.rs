@@ -1,5 +1,6 @@
 //! Kinds whose objects the application provides.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -74,10 +75,10 @@ async fn clients_read_computed_objects_like_stored_ones() {
     assert_eq!(second.metadata.resource_version, first.metadata.resource_version);
 
     let rejected = api.delete("b", &DeleteParams::default()).await.expect_err("a refusal");
-    assert!(matches!(&rejected, kube::Error::Api(status) if status.code == 405), "{rejected}");
+    assert_matches!(&rejected, kube::Error::Api(status) if status.code == 405, "{rejected}");
     let zone = Zone::new("e", ZoneSpec { hosts: 1 });
     let rejected = api.create(&PostParams::default(), &zone).await.expect_err("a refusal");
-    assert!(matches!(&rejected, kube::Error::Api(status) if status.reason == "MethodNotAllowed"), "{rejected}");
+    assert_matches!(&rejected, kube::Error::Api(status) if status.reason == "MethodNotAllowed", "{rejected}");
     let kinds = cluster.member(0).state().kube().list_api_group_resources("fleet.example/v1").await.expect("kinds");
     assert_eq!(kinds.resources[0].verbs, ["get", "list", "watch"]);
 }
@@ -107,12 +108,12 @@ async fn a_watch_tells_every_difference_and_continues_at_another_member() {
     tasks.iter().find(|task| task.name.starts_with("watches of ")).expect("the task").inject_panic();
     sql(&cluster, "INSERT INTO zones VALUES ('c', 1)").await;
     let next = events.next().await.expect("an event").expect("no error");
-    assert!(matches!(&next, WatchEvent::Added(zone) if zone.name_any() == "c"), "{next:?}");
+    assert_matches!(&next, WatchEvent::Added(zone) if zone.name_any() == "c");
 
     // The versions of one member mean nothing to another one, which says so.
     let mut elsewhere = pin!(second.watch(&WatchParams::default(), &version).await.expect("a watch"));
     let expired = elsewhere.next().await.expect("an event").expect("no error");
-    assert!(matches!(&expired, WatchEvent::Error(status) if status.code == 410), "{expired:?}");
+    assert_matches!(&expired, WatchEvent::Error(status) if status.code == 410);
     // An informer begins with all objects, and does so again by itself.
     let mut events = pin!(watcher(second, watcher::Config::default().streaming_lists()));
     let mut found = Vec::new();
@@ -127,7 +128,7 @@ async fn a_watch_tells_every_difference_and_continues_at_another_member() {
     assert_eq!(found, ["b", "c"]);
     sql(&cluster, "DELETE FROM zones WHERE name = 'c'").await;
     let next = events.next().await.expect("an event").expect("no error");
-    assert!(matches!(&next, Event::Delete(zone) if zone.name_any() == "c"), "{next:?}");
+    assert_matches!(&next, Event::Delete(zone) if zone.name_any() == "c");
 }
 
 /// The same, but clients can add and delete zones, and the database tells of changes.
@@ -183,19 +184,19 @@ async fn a_product_can_take_changes() {
     let action = Request::post("/apis/fleet.example/v1/zones/a/hosts").body(Vec::new()).expect("a request");
     assert_eq!(client.request::<i64>(action).await.expect("an answer"), 1);
     let next = events.next().await.expect("an event").expect("no error");
-    assert!(matches!(&next, Event::Apply(zone) if zone.metadata == created.metadata), "{next:?}");
+    assert_matches!(&next, Event::Apply(zone) if zone.metadata == created.metadata);
     for (outcome, code) in [
         (api.create(&post, &zone(1)).await, 409),
         (api.create(&post, &Zone::new("b", ZoneSpec { hosts: -1 })).await, 422),
         (api.patch("a", &PatchParams::default(), &Patch::Merge(json!({"spec": {"hosts": 2}}))).await, 405),
     ] {
         let rejected = outcome.expect_err("a refusal");
-        assert!(matches!(&rejected, kube::Error::Api(status) if status.code == code), "{code}: {rejected}");
+        assert_matches!(&rejected, kube::Error::Api(status) if status.code == code, "{code}: {rejected}");
     }
     api.delete("a", &DeleteParams::default()).await.expect("a deletion");
     assert!(api.get_opt("a").await.expect("an answer").is_none());
     let next = events.next().await.expect("an event").expect("no error");
-    assert!(matches!(&next, Event::Delete(_)), "{next:?}");
+    assert_matches!(&next, Event::Delete(_));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,5 +232,5 @@ async fn the_members_are_objects() {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), unreachable).await.expect("the other member is unreachable");
+    tokio::time::timeout(Duration::from_mins(1), unreachable).await.expect("the other member is unreachable");
 }

@@ -1,5 +1,6 @@
 //! RBAC by user, verb and kind.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -243,14 +244,14 @@ async fn a_watch_ends_with_the_right_to_it() {
     hosts.create(&Default::default(), &super::host::host("h1", "east")).await.expect("a host");
     let first = chunks.next().await.expect("an event").expect("no error");
     let event: WatchEvent<Host> = serde_json::from_slice(&first).expect("an event");
-    assert!(matches!(event, WatchEvent::Added(_)));
+    assert_matches!(event, WatchEvent::Added(_));
 
     let (status, _) = users.ask("", "DELETE", &format!("{ROLES}/clusterrolebindings/r"), &Value::Null).await;
     assert_eq!(status, 200);
     let rest = async { while chunks.next().await.is_some() {} };
-    tokio::time::timeout(Duration::from_secs(60), rest).await.expect("the watch ends");
+    tokio::time::timeout(Duration::from_mins(1), rest).await.expect("the watch ends");
     // Others continue.
     let own = pin!(hosts.watch(&WatchParams::default(), "0").await.expect("a watch"));
-    assert!(matches!(own.into_future().await.0, Some(Ok(WatchEvent::Added(_)))));
+    assert_matches!(own.into_future().await.0, Some(Ok(WatchEvent::Added(_))));
     assert_eq!(hosts.list(&ListParams::default()).await.expect("a list").items.len(), 1);
 }

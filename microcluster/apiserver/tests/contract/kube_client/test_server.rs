@@ -1,5 +1,7 @@
 //! `TestServer`, the API server for operator tests.
 
+use std::assert_matches;
+
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
@@ -26,7 +28,7 @@ async fn its_kubeconfig_reaches_a_server_without_controllers() {
 
     config.auth_info = Default::default();
     let untrusted: Api<ConfigMap> = Api::namespaced(Client::try_from(config).unwrap(), "a");
-    assert!(matches!(untrusted.get("m").await, Err(kube::Error::Api(status)) if status.code == 403));
+    assert_matches!(untrusted.get("m").await, Err(kube::Error::Api(status)) if status.code == 403);
     let dir = server.state().state_dir().to_owned();
     server.stop().await;
     assert!(!dir.exists());

@@ -1,5 +1,6 @@
 //! A kind with two versions and conversion functions.
 
+use std::assert_matches;
 use std::pin::pin;
 
 use futures_util::StreamExt;
@@ -56,15 +57,15 @@ async fn use_both_versions(state: &State) {
     let found = new.get("d1").await.expect("the disk");
     assert_eq!((found.spec.zone.as_str(), found.spec.rack, found.uid()), ("east", Some(3), created.uid()));
     let mut events = pin!(old.watch(&WatchParams::default(), "0").await.expect("a watch"));
-    assert!(matches!(events.next().await, Some(Ok(WatchEvent::Added(disk))) if disk.spec.place == "east-3"));
+    assert_matches!(events.next().await, Some(Ok(WatchEvent::Added(disk))) if disk.spec.place == "east-3");
 
     // Each version sees the changes of the other.
     let moved = Patch::Merge(json!({"spec": {"zone": "west"}}));
     new.patch("d1", &PatchParams::default(), &moved).await.expect("a change");
-    assert!(matches!(events.next().await, Some(Ok(WatchEvent::Modified(disk))) if disk.spec.place == "west-3"));
+    assert_matches!(events.next().await, Some(Ok(WatchEvent::Modified(disk))) if disk.spec.place == "west-3");
     let config = json!({"apiVersion": "fleet.example/v1", "kind": "Disk", "spec": {"place": "north-4"}});
     let rejected = old.patch("d1", &PatchParams::apply("other"), &Patch::Apply(&config)).await.expect_err("a conflict");
-    assert!(matches!(&rejected, kube::Error::Api(status) if status.is_conflict()), "{rejected}");
+    assert_matches!(&rejected, kube::Error::Api(status) if status.is_conflict(), "{rejected}");
     old.patch("d1", &PatchParams::apply("other").force(), &Patch::Apply(config)).await.expect("a change");
     assert_eq!(new.get("d1").await.expect("the disk").spec.rack, Some(4));
 

@@ -73,7 +73,7 @@ async fn write_late(state: State, Shared(product): Shared<Product>, revocation: 
 
 /// Keeps a transaction open until it is cancelled.
 async fn hold_lock(state: State, Shared(product): Shared<Product>) -> Result<Response> {
-    let tx = state.database()?.with_timeout(Duration::from_secs(600)).begin().await?;
+    let tx = state.database()?.with_timeout(Duration::from_mins(10)).begin().await?;
     tx.execute(INSERT, ()).await?;
     product.started.fetch_add(1, Ordering::SeqCst);
     // More often than the idle timeout.

@@ -19,7 +19,7 @@ const STALLED: (u32, Duration) = (2, Duration::from_secs(8));
 /// For how long a reading of a clock is compared with others. Either clock may be set meanwhile.
 const CLOCK_LIFETIME: Duration = Duration::from_secs(10);
 /// How long a node that Raft does not list stays in the table without a probe.
-const UNLISTED_LIFETIME: Duration = Duration::from_secs(60);
+const UNLISTED_LIFETIME: Duration = Duration::from_mins(1);
 
 /// The results of this member's probes.
 #[derive(Debug, Default)]

@@ -133,10 +133,7 @@ impl Backlog {
     /// Whether too many entries wait, if those up to `applied` are applied and those up to `known` are committed.
     fn is_full(&self, applied: u64, known: u64) -> bool {
         let mut state = self.state.lock();
-        while let Some(&(first, bytes)) = state.entries.front()
-            && first <= applied
-        {
-            state.entries.pop_front();
+        while let Some((_, bytes)) = state.entries.pop_front_if(|(first, _)| *first <= applied) {
             state.bytes -= bytes;
         }
         if known.saturating_sub(applied) > ENTRIES_MAX {

@@ -30,7 +30,7 @@ const PING_INTERVAL: Duration = Duration::from_millis(100);
 /// How many calls may wait for one connection.
 const CALLS_MAX: usize = 1_024;
 /// How long the connections to a node that is no member stay without a call. Joiners get calls too.
-const UNUSED_MAX: Duration = Duration::from_secs(60);
+const UNUSED_MAX: Duration = Duration::from_mins(1);
 /// The same for a former member, to which only the last calls of its removal go.
 const FORMER_UNUSED_MAX: Duration = Duration::from_secs(5);
 const _: () = assert!(RESPONSE_MAX.as_millis() < FORMER_UNUSED_MAX.as_millis());

@@ -20,7 +20,7 @@ use crate::support::progress::{done_bytes, unless_stalled};
 use crate::support::tasks;
 
 /// How long a member may show no progress while it copies its state.
-const STALL_MAX: Duration = Duration::from_secs(600);
+const STALL_MAX: Duration = Duration::from_mins(10);
 /// Pause before all members are asked again for their state.
 const PAUSE: Duration = Duration::from_secs(1);
 

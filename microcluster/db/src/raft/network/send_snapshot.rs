@@ -29,7 +29,7 @@ const CATCH_UP: Duration = Duration::from_secs(30);
 /// How long the receiver may take for one chunk.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the receiver may take to install the snapshot.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Counts the snapshots on their way. The log is not shortened meanwhile, nor for a while afterwards, because the
 /// receiver needs the entries after the snapshot.

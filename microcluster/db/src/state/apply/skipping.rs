@@ -8,6 +8,7 @@
 //! writes that fail, and drops them. On the only member of a cluster, a skip is a recovery, after which the uploads to
 //! S3 continue with a full backup.
 
+use data_encoding::HEXLOWER;
 use microcluster_client::SkippedWrite;
 use rusqlite::{Connection, OptionalExtension};
 use sha2::{Digest, Sha256};
@@ -101,7 +102,7 @@ pub(super) fn cluster_of(connection: &Connection) -> rusqlite::Result<String> {
         }
     }
     let digest = Sha256::digest(identity.unwrap_or_default());
-    Ok(digest.iter().take(CLUSTER_DIGITS / 2).map(|byte| format!("{byte:02x}")).collect())
+    Ok(HEXLOWER.encode(&digest[..CLUSTER_DIGITS / 2]))
 }
 
 /// The start of a statement on one line, without its comments, and with `?` for each literal.

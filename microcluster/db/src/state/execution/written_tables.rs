@@ -129,6 +129,8 @@ impl WriteNotes {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn touched(writes: &[&str], schema: bool) -> AccessedTables {
@@ -157,7 +159,7 @@ mod tests {
         assert_eq!(tables(&run("a", AccessedTables::default(), false)), ["log", "t", "t_docsize"]);
         assert!(run("never seen", AccessedTables::default(), false).everything);
         let definition = run("b", touched(&["sqlite_master"], true), false);
-        assert!(matches!(definition, Written { schema: true, everything: false, .. }));
+        assert_matches!(definition, Written { schema: true, everything: false, .. });
         assert!(!notes.recall("a").has_tables(), "after a change of the schema, the tables are unknown");
         notes.note_once(touched(&["T"], false), false);
         assert_eq!(tables(&notes.take()), ["t"]);

@@ -155,6 +155,8 @@ async fn acquire_permits([of_client, of_all]: [Arc<Semaphore>; 2]) -> Option<Rea
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures_util::FutureExt;
 
     use super::*;
@@ -166,14 +168,14 @@ mod tests {
         let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current(), Default::default());
         let start = || Listing::hidden(WorkUnit::unlimited());
         let read = |client, timeout| scheduler.blocking(&tasks, client, timeout, start, |_| Ok(7));
-        assert!(matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. })));
-        let mut parked = [(); 3].map(|()| Box::pin(read(Some(busy), Duration::from_secs(60))));
+        assert_matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. }));
+        let mut parked = [(); 3].map(|()| Box::pin(read(Some(busy), Duration::from_mins(1))));
         assert!(parked.iter_mut().all(|read| read.now_or_never().is_none()));
         for client in [Some(ClientKey::of("quiet")), None] {
             assert_eq!(read(client, Duration::ZERO).await.unwrap(), 7);
         }
         drop(running);
-        assert_eq!(read(Some(busy), Duration::from_secs(60)).await.unwrap(), 7, "parked reads keep no turn");
+        assert_eq!(read(Some(busy), Duration::from_mins(1)).await.unwrap(), 7, "parked reads keep no turn");
         for read in parked {
             assert_eq!(read.await.unwrap(), 7);
         }

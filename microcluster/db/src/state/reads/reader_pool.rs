@@ -426,6 +426,8 @@ fn open_query_only(path: &Path, access: OpenFlags) -> rusqlite::Result<Connectio
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -506,7 +508,7 @@ mod tests {
         assert_eq!(read("SELECT v FROM t NOT INDEXED WHERE k = 'key2'").unwrap(), "two");
         assert!(!is_requested());
         let found = read("SELECT v FROM t WHERE k = 'key2'");
-        assert!(matches!(found, Err(Error::Damaged { .. })), "{found:?}");
+        assert_matches!(found, Err(Error::Damaged { .. }));
         assert!(is_requested());
         let findings = crate::state::Findings::of_file(&open_read_only(&path).unwrap()).unwrap();
         assert_eq!(findings.suspicion().unwrap(), "index i does not match its table");

@@ -291,6 +291,8 @@ impl Drop for Watch {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -320,7 +322,7 @@ mod tests {
         write(10, &[]);
         assert_eq!(watch.changed().await.unwrap(), 10);
         closed.cancel();
-        assert!(matches!(watch.changed().await, Err(Error::ShuttingDown)));
+        assert_matches!(watch.changed().await, Err(Error::ShuttingDown));
     }
 
     #[test]

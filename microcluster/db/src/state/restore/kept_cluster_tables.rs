@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use rusqlite::{Connection, Row};
 
 use super::HeldTable;
@@ -141,5 +142,5 @@ impl KeyedWrites {
 fn literal(failure: Failure) -> String {
     // Encoding an enum into a vector cannot fail.
     let bytes = postcard::to_vec(&Outcome::Failed(failure)).unwrap_or_default();
-    format!("x'{}'", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    format!("x'{}'", HEXLOWER.encode(&bytes))
 }

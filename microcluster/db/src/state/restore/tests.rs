@@ -3,6 +3,8 @@
 
 mod validation;
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -88,7 +90,7 @@ fn a_member_without_the_file_says_so() {
     let (mut applier, present, file, entry) = before(dir.path(), "INSERT INTO t VALUES (?1)");
     std::fs::remove_file(&file).unwrap();
     let error = apply(&mut applier, &present, &file, &entry).unwrap_err();
-    assert!(matches!(error, ApplyError::LacksFile { index: 2 }), "{error}");
+    assert_matches!(error, ApplyError::LacksFile { index: 2 }, "{error}");
     assert_eq!(applier.position().last_applied.map(|log_id| log_id.index), Some(1));
 }
 
@@ -99,7 +101,7 @@ fn only_old_files_are_removed() {
     for path in [&new, &old] {
         std::fs::write(path, "").unwrap();
     }
-    let long_ago = SystemTime::now() - FILE_AGE_MAX - Duration::from_secs(60);
+    let long_ago = SystemTime::now() - FILE_AGE_MAX - Duration::from_mins(1);
     std::fs::File::options().write(true).open(&old).unwrap().set_modified(long_ago).unwrap();
     remove_old_files(dir.path()).unwrap();
     assert!(new.exists() && !old.exists());

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 // Faster than `sha2` on a CPU without SHA instructions.
+use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
@@ -115,7 +116,7 @@ impl Hashes {
 
     fn finish(mut self) -> String {
         self.flush();
-        self.state.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(self.state.finish().as_ref())
     }
 
     /// Adds the bytes since the last call to the checksum of `table`.
@@ -236,7 +237,7 @@ mod tests {
             assert_eq!(sums[table], crc32c::crc32c(&bytes));
             all.extend(bytes);
         }
-        assert_eq!(hash.finish(), Sha256::digest(all).iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+        assert_eq!(hash.finish(), HEXLOWER.encode(&Sha256::digest(all)));
     }
 
     fn database(sql: &str) -> String {

@@ -31,7 +31,7 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 /// While this many files are waiting, further ones are freed immediately, because each holds a descriptor.
 const WAITING_MAX: usize = 32;
 /// How long a file waits for its readers. After that, the last of them frees it.
-const READERS_TIMEOUT: Duration = Duration::from_secs(60);
+const READERS_TIMEOUT: Duration = Duration::from_mins(1);
 const READERS_INTERVAL: Duration = Duration::from_millis(20);
 /// From Linux's `fcntl.h`. The `libc` crate lacks it for some targets.
 const F_SETSIG: libc::c_int = 10;

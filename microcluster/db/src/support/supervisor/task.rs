@@ -18,7 +18,7 @@ const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Durati
 /// How long a restarted task counts as failing.
 const RECOVERY_TIME: Duration = Duration::from_secs(5);
 /// A panic within this time after a restart is a repetition. The task then needs this long to count as recovered.
-const REPETITION_WINDOW: Duration = Duration::from_secs(120);
+const REPETITION_WINDOW: Duration = Duration::from_mins(2);
 const ERROR_CHARS_MAX: usize = 1_000;
 
 /// How a task's errors are retried and reported.
@@ -44,7 +44,7 @@ impl RetryPolicy {
 
     /// Also tolerates the errors that the restore or the migration of a large database causes.
     pub const WARNING: RetryPolicy =
-        RetryPolicy { report_after: Duration::from_secs(300), is_warning: true, ..RetryPolicy::DEFAULT };
+        RetryPolicy { report_after: Duration::from_mins(5), is_warning: true, ..RetryPolicy::DEFAULT };
 
     /// Reports the first error.
     pub const fn strict(backoff: Backoff) -> RetryPolicy {

@@ -1,5 +1,6 @@
 //! Members that cannot repeat a write which was in their log at their start.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rusqlite::Connection;
@@ -64,8 +65,8 @@ async fn start(cluster: &mut Cluster, ids: &[NodeId], waiting: &[NodeId]) {
     tokio::time::sleep(LONG).await;
     for db in waiting.iter().map(|id| cluster.db(*id)) {
         assert!(db.internal().waits_before().is_some() && !has_diverged(&db));
-        assert!(matches!(db.linearize().await, Err(Error::Busy { .. })));
-        assert!(matches!(db.execute("INSERT INTO other VALUES (2)", ()).await, Err(Error::Busy { .. })));
+        assert_matches!(db.linearize().await, Err(Error::Busy { .. }));
+        assert_matches!(db.execute("INSERT INTO other VALUES (2)", ()).await, Err(Error::Busy { .. }));
     }
 }
 
@@ -119,7 +120,7 @@ fn marked_members_do_not_replace_a_waiting_voter_even_while_it_is_down() {
         cluster.kill(1).await;
         tokio::time::sleep(LONG).await;
         for db in [2, 3].map(|id| cluster.db(id)) {
-            assert!(matches!(db.linearize().await, Err(Error::Busy { .. })));
+            assert_matches!(db.linearize().await, Err(Error::Busy { .. }));
             assert!(!db.internal().condition().may(Duty::SupplyCopy));
         }
         install(&cluster, 1, RIGHT_RELEASE);

@@ -1,6 +1,7 @@
 //! Searches what can happen between damage and its repair. No member may return a wrong value, or forget its damage. If
 //! only rows are affected, the member must keep working. `DAMAGE_ROUNDS` sets the number of rounds.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -98,7 +99,7 @@ fn a_member_that_cannot_list_its_corrupt_pages_needs_its_checksums() {
         state_file::connect(&round.state()).unwrap().execute_batch("PRAGMA wal_checkpoint").unwrap();
         [4096, round.offset_of(0)].into_iter().for_each(|offset| round.write_at(offset, b"9"));
         round.db().internal().replica_check().run().await.unwrap_err();
-        assert!(matches!(round.undergo(Event::LostChecksums).await, Err(OpenError::Damaged { .. })));
+        assert_matches!(round.undergo(Event::LostChecksums).await, Err(OpenError::Damaged { .. }));
     });
 }
 
@@ -130,7 +131,7 @@ fn checksums_survive_a_reader_during_a_stop_and_a_kill_with_an_empty_log() {
             }
             assert!(!round.is_damaged());
             round.undergo(event).await.unwrap();
-            assert!(matches!(read(&round.db(), 0).await, Err(Error::Damaged { .. })), "{event:?}");
+            assert_matches!(read(&round.db(), 0).await, Err(Error::Damaged { .. }), "{event:?}");
         });
     }
 }

@@ -1,5 +1,6 @@
 //! What a corrupt member may still do, and how a comparison judges it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rusqlite::Connection;
@@ -28,9 +29,9 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         corrupt(&mut cluster, 1).await;
         let db = cluster.db(1);
         let read = db.query_row(Consistency::Linearizable, "SELECT a FROM t", (), |row| row.get::<_, String>(0)).await;
-        assert!(matches!(read, Err(Error::Damaged { .. })), "{read:?}");
+        assert_matches!(read, Err(Error::Damaged { .. }));
         let spread = "INSERT INTO other SELECT a FROM t";
-        assert!(matches!(db.execute(spread, ()).await, Err(Error::Busy { .. })));
+        assert_matches!(db.execute(spread, ()).await, Err(Error::Busy { .. }));
         assert!(db.local_transaction(move |tx| tx.execute(spread, ())).await.is_err());
         until("the member knows of the damage", async || db.internal().corruption().is_known()).await;
         assert!(
@@ -138,6 +139,6 @@ fn a_large_file_gets_its_checksums_in_the_background_after_a_vacuum() {
         until("the checksums are complete", async || db.inner.shared.checksums().unwrap().is_checked()).await;
         drop(db);
         corrupt(&mut cluster, 1).await;
-        assert!(matches!(cluster.db(1).internal().replica_check().run().await, Err(Error::Damaged { .. })));
+        assert_matches!(cluster.db(1).internal().replica_check().run().await, Err(Error::Damaged { .. }));
     });
 }

@@ -15,7 +15,7 @@ use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time::{self, LOG, WRITER};
 
 /// Longer than any run.
-const HANG: Duration = Duration::from_secs(86_400);
+const HANG: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -172,7 +172,7 @@ impl World {
         for thread in [LOG, WRITER] {
             virtual_time::set_latency(id, thread, Duration::ZERO..=Duration::ZERO);
         }
-        let stopped = timeout(Duration::from_secs(60), self.cluster.kill(id)).await;
+        let stopped = timeout(Duration::from_mins(1), self.cluster.kill(id)).await;
         stopped.unwrap_or_else(|_| panic!("member {id} does not shut down"));
         // The clients get their errors, and blocking work ends.
         sleep(Duration::from_millis(5)).await;

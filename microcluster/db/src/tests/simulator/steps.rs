@@ -249,7 +249,7 @@ impl Client {
     /// Reads the replica without waiting, so that no commit comes between the last step and the read.
     fn note_committed(&self, id: i64) {
         let look = |reader: &Reader| Ok(reader.connection().query_row(SELECT_STATE, (), of_row)?);
-        if let Ok(seen) = self.db.inner.shared.readers.with(Duration::from_secs(60), look) {
+        if let Ok(seen) = self.db.inner.shared.readers.with(Duration::from_mins(1), look) {
             self.history.note_committed(id, seen.position as usize);
         }
     }

@@ -106,7 +106,7 @@ impl Site {
 
     /// Stops a member. What it has written stays in the page cache.
     pub async fn stop(&mut self, id: NodeId) {
-        timeout(Duration::from_secs(60), self.cluster.kill(id)).await.expect("a shutdown");
+        timeout(Duration::from_mins(1), self.cluster.kill(id)).await.expect("a shutdown");
         // Blocking work ends.
         sleep(Duration::from_millis(5)).await;
         self.machines[&id].restart_process();
@@ -119,7 +119,7 @@ impl Site {
 
     /// A start may fail, but must not take a fault for corruption.
     pub async fn try_start(&mut self, id: NodeId) {
-        match timeout(Duration::from_secs(60), self.cluster.try_start(id)).await.expect("a start or an error") {
+        match timeout(Duration::from_mins(1), self.cluster.try_start(id)).await.expect("a start or an error") {
             Ok(()) => drop(self.start_errors.remove(&id)),
             Err(error @ OpenError::Damaged { .. }) => panic!("member {id}: {error}"),
             Err(error) => {
@@ -243,7 +243,7 @@ impl Site {
                 assert_eq!(self.start_errors.get(&id), None, "member {id}");
             }
         }
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        let deadline = tokio::time::Instant::now() + Duration::from_mins(1);
         for id in MEMBERS {
             while !(self.write(id, 1).await && self.can_read(id).await) {
                 assert!(tokio::time::Instant::now() < deadline, "member {id} does not recover: {:?}", self.reports());

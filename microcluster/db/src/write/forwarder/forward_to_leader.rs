@@ -427,6 +427,7 @@ impl LeaderRequest for ReadingIndex {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
 
     use tokio_util::sync::CancellationToken;
@@ -498,8 +499,8 @@ mod tests {
             let deadline = Instant::now();
             let (lost, rejected) =
                 tokio::join!(forwarder.ask_leader(lost, deadline), forwarder.ask_leader(rejected, deadline));
-            assert!(matches!(lost, Ok(7)), "{lost:?}");
-            assert!(matches!(rejected, Err(Error::NoRoom { .. })), "no leader has logged it: {rejected:?}");
+            assert_matches!(lost, Ok(7));
+            assert_matches!(rejected, Err(Error::NoRoom { .. }), "no leader has logged it: {rejected:?}");
         });
     }
 }

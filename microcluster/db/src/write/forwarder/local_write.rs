@@ -67,18 +67,14 @@ impl LocalWrites {
 
     fn push(&self, write: &Arc<LocalWrite>) {
         let mut writes = self.writes.lock();
-        if writes.front().is_some_and(|(_, oldest)| oldest.strong_count() == 0) {
-            writes.pop_front();
-        }
+        writes.pop_front_if(|(_, oldest)| oldest.strong_count() == 0);
         writes.push_back((write.queued_at, Arc::downgrade(write)));
         drop(writes);
         self.pushed.notify_one();
     }
 
     fn pop_slow(&self) -> Option<Weak<LocalWrite>> {
-        let mut writes = self.writes.lock();
-        writes.front().filter(|(queued_at, _)| queued_at.elapsed() >= SPAWN_DELAY)?;
-        writes.pop_front().map(|(_, write)| write)
+        self.writes.lock().pop_front_if(|(queued_at, _)| queued_at.elapsed() >= SPAWN_DELAY).map(|(_, write)| write)
     }
 }
 

@@ -12,7 +12,7 @@ use super::{Attempted, BUSY, Cause, Forwarder, Recorded, Ticket};
 use crate::entry::{Error, Failure, Outcome, Precondition, QueryResult, Submission, Terms, Write, WriteResponse};
 use crate::write::WriteContext;
 use crate::write::authorization::Authorization;
-use crate::write::request_effects::{Effect, settle};
+use crate::write::request_effects::{Effect, record_outcome};
 use crate::write::write_context::{Unsettled, WriteOrder};
 
 /// What has become of a write under one request number. One that is returned needs a new number.
@@ -41,7 +41,7 @@ impl Forwarder {
         caller: &WriteContext,
         mut write: Write,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
-        caller.settled().await;
+        caller.wait_for_writes().await;
         let fenced = self.fenced(caller);
         let caller = fenced.as_deref().unwrap_or(caller);
         let is_guarded = caller.guard(&mut write);
@@ -81,7 +81,10 @@ impl Forwarder {
         let guard = self.start(caller, write, terms, done);
         let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
         drop(guard);
-        settle(effect, sent.as_ref().map(|sent| matches!(sent, Attempted::Ran(Applied { has_changed: true, .. }))));
+        record_outcome(
+            effect,
+            sent.as_ref().map(|sent| matches!(sent, Attempted::Ran(Applied { has_changed: true, .. }))),
+        );
         sent.map_err(|error| caller.explain(error))
     }
 

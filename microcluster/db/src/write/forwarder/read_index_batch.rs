@@ -94,6 +94,7 @@ fn broken(address: &str, reason: &str) -> CallError {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests {
+    use std::assert_matches;
     use std::io;
     use std::pin::Pin;
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -156,7 +157,7 @@ mod tests {
         while asked.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
-        assert!(matches!(read_index_batch.ask(2, &at(2)).await, Ok(Ok(1))));
-        assert!(matches!(first.await.unwrap(), Err(CallError::Broken { .. })));
+        assert_matches!(read_index_batch.ask(2, &at(2)).await, Ok(Ok(1)));
+        assert_matches!(first.await.unwrap(), Err(CallError::Broken { .. }));
     }
 }

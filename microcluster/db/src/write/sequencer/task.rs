@@ -31,7 +31,7 @@ pub(super) struct SequencerTask {
     checks: Interval,
     group_commit: GroupCommit,
     /// The term in which this member is known to have applied every request in its log.
-    settled_term: Option<u64>,
+    caught_up_term: Option<u64>,
     /// When the followers should have applied the last long write.
     caught_up_at: Instant,
 }
@@ -57,7 +57,7 @@ impl SequencerTask {
             status,
             checks,
             group_commit,
-            settled_term: None,
+            caught_up_term: None,
             caught_up_at: Instant::now(),
         }
     }
@@ -67,7 +67,7 @@ impl SequencerTask {
         loop {
             if self.serve_next(&queue).await.is_none() {
                 // The callers send the same requests to the next leader.
-                self.settled_term = None;
+                self.caught_up_term = None;
                 self.sequencer.shared.waiters.close();
                 queue.expire_lease(Duration::ZERO);
                 queue.reject(|_, _| Some(NOT_LEADER));
@@ -80,7 +80,7 @@ impl SequencerTask {
     ///
     /// This and the following methods return `None` if this member is no longer the leader.
     async fn serve_next(&mut self, queue: &Queue) -> Option<()> {
-        if let Some(term) = self.settled_term.filter(|_| !self.group_commit.expects_several())
+        if let Some(term) = self.caught_up_term.filter(|_| !self.group_commit.expects_several())
             && let Some((execution, executed)) = self.writer.reserve_execution((term, self.sequencer.consensus.node_id))
         {
             queue.offer_turn(execution);
@@ -107,7 +107,7 @@ impl SequencerTask {
     async fn serve_queued(&mut self, queue: &Queue) -> Option<()> {
         // Another entry would renew the lease whose end a leadership transfer is waiting for.
         let is_leaving = self.sequencer.consensus.leadership.transferring.load(Ordering::Acquire);
-        let term = if is_leaving { None } else { self.settle().await };
+        let term = if is_leaving { None } else { self.catch_up().await };
         match (term, queue.next_turn()) {
             (_, None) => Some(()),
             (term, Some(Turn::Writes)) => {
@@ -133,16 +133,16 @@ impl SequencerTask {
     }
 
     /// Waits until this leader has applied the entries that this task did not propose, and returns its term.
-    async fn settle(&mut self) -> Option<u64> {
-        if self.settled_term != Some(self.sequencer.consensus.term()) {
+    async fn catch_up(&mut self) -> Option<u64> {
+        if self.caught_up_term != Some(self.sequencer.consensus.term()) {
             let (consensus, mut applied) =
                 (self.sequencer.consensus.clone(), self.sequencer.shared.applied.subscribe());
             let (term, last_index) = self.wait(Awaiting::Raft, consensus.term_and_last_index()).await??;
             let caught_up = async { applied.wait_for(|applied| *applied >= last_index).await.is_ok() };
             self.wait(Awaiting::Raft, caught_up).await?.then_some(())?;
-            self.settled_term = Some(term);
+            self.caught_up_term = Some(term);
         }
-        self.settled_term
+        self.caught_up_term
     }
 
     /// Grants the lock to a member, and logs its transactions.
@@ -150,8 +150,8 @@ impl SequencerTask {
         let Sequencer { consensus, queue, shared, .. } = self.sequencer.clone();
         let mut handover = self.wait(Awaiting::Raft, consensus.reconfiguration.lock()).await?;
         if handover.has_pending_entry {
-            self.settled_term = None;
-            self.settle().await.filter(|settled| *settled == term)?;
+            self.caught_up_term = None;
+            self.catch_up().await.filter(|current| *current == term)?;
             handover.has_pending_entry = false;
         }
         // The application's transactions wait for a leader with correct rows. The repair needs the cluster's own.
@@ -165,7 +165,7 @@ impl SequencerTask {
         }
         // A flush and its retry can be waiting.
         let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));
-        debug_assert!(self.settled_term == Some(term), "the lock is granted on a state with all earlier entries");
+        debug_assert!(self.caught_up_term == Some(term), "the lock is granted on a state with all earlier entries");
         queue.grant(Lease { id, term, renewed_at: Instant::now(), groups });
         let mut index = *shared.applied.borrow();
         let (grant, catch_up) = (LockGrant { lease: id, index }, self.caught_up_at - Instant::now());

@@ -8,6 +8,7 @@ mod driver;
 mod interactive;
 
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -107,16 +108,10 @@ impl Group {
     /// A closure that is stopped may never return. Its thread is then abandoned, and the next user of the state file
     /// rolls its transaction back.
     pub async fn run(self: &Arc<Self>, resumed: Option<Interactive>) -> (Vec<Finished>, Option<Interactive>) {
-        struct Close<'a>(&'a Group);
-        impl Drop for Close<'_> {
-            fn drop(&mut self) {
-                self.0.close(Stopped::Shutdown);
-            }
-        }
         let (group, application) = (Arc::clone(self), &self.transactions.application);
         let mut driver = None;
         // Dropped before the driver, so that a caller finds the reason when its transaction ends.
-        let close = Close(self);
+        let close = DropGuard::new(self, |group| group.close(Stopped::Shutdown));
         let mut started = pin!(tasks::caught_on(application, move || group.start(resumed)));
         let (mut busy_at, mut is_first) = (Instant::now(), true);
         // The first round starts the thread, which must get to dispose of a resumed transaction.
@@ -131,7 +126,7 @@ impl Group {
             };
             match timeout(JOB_CHECK_INTERVAL, &mut *serving).await {
                 Ok(Some(Some(suspended))) if suspended.work_unit.stopped().is_none() => {
-                    std::mem::forget(close);
+                    DropGuard::dismiss(close);
                     return (std::mem::take(&mut self.state.lock().finished), Some(suspended));
                 }
                 Ok(_) => break,
@@ -352,7 +347,7 @@ impl Contention {
         if timeouts.is_execution_set { timeouts.execution } else { UNCONTENDED_MAX }
     }
 
-    /// The write that has waited may be the one that starts now.
+    /// Restarts the contention timer for the next transaction.
     pub fn reset(&self) {
         self.0.send_if_modified(|since| since.take().is_some());
     }

@@ -6,6 +6,7 @@ mod commands;
 mod loan;
 mod session;
 
+use std::mem::DropGuard;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
@@ -316,9 +317,12 @@ impl AsyncTransaction {
     ) -> Result<T, Error> {
         let (command, result) = Command::run(bytes, work);
         self.commands.send(command);
-        let waiting = Waiting(self);
+        // A call that is dropped leaves the transaction unfinished.
+        let waiting = DropGuard::new((), |()| {
+            self.unfinished.lock().get_or_insert_with(|| CancelOnDrop::new(&self.work_unit));
+        });
         let result = result.await;
-        std::mem::forget(waiting);
+        DropGuard::dismiss(waiting);
         if !matches!(result, Ok((Ok(_), _))) {
             Requester::note_failure();
         }
@@ -327,15 +331,6 @@ impl AsyncTransaction {
         };
         self.last_insert_rowid.store(rowid, Ordering::Relaxed);
         result
-    }
-}
-
-/// Marks the transaction as unfinished if a call is dropped.
-struct Waiting<'a>(&'a AsyncTransaction);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.unfinished.lock().get_or_insert_with(|| CancelOnDrop::new(&self.0.work_unit));
     }
 }
 

@@ -21,7 +21,7 @@ use crate::write::durations::LONG_TURN;
 use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
 use crate::write::lock_metrics::{LockMetrics, Rollback};
-use crate::write::request_effects::{Effect, settle};
+use crate::write::request_effects::{Effect, record_outcome};
 use crate::write::task_scope::{Repetition, Requester};
 use crate::write::write_context::{Unsettled, WriteOrder};
 
@@ -145,7 +145,7 @@ impl Queued {
     pub async fn commit_outcome(&mut self) -> Result<Returned, Error> {
         let effect = Effect::begin();
         let outcome = self.outcome().await;
-        settle(effect, outcome.as_ref().map(|returned| returned.is_ok && !returned.is_void));
+        record_outcome(effect, outcome.as_ref().map(|returned| returned.is_ok && !returned.is_void));
         outcome
     }
 

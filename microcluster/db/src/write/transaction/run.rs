@@ -84,7 +84,7 @@ pub(super) struct Run {
     /// Counts the savepoints, so that each has its own id.
     pub savepoints_made: Cell<u64>,
     pub last_insert_rowid: Cell<i64>,
-    /// Those of the last write, even if it failed.
+    /// The row count, rowid and result code of the last write, even if it failed.
     pub effects: Cell<Effects>,
     /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
     asks_for_connection_state: Cell<bool>,
@@ -237,7 +237,7 @@ impl Run {
         if analysis.asks_for_connection_state {
             // Setting `last_insert_rowid()` and `changes()` to their values at apply takes a write.
             self.require_lock()?;
-            self.with(|connection| connection.executor.settle_connection_state())?;
+            self.with(|connection| connection.executor.restore_connection_state())?;
         }
         self.with(|connection| connection.executor.read_in_closure(sql, analysis, query))
     }

@@ -129,7 +129,7 @@ mod tests {
             let all_run = Arc::clone(&all_run);
             attempts.run(&runtime, move || all_run.wait().is_leader())
         };
-        let ended = tokio::time::timeout(Duration::from_secs(60), join_all((0..count).map(attempt))).await.unwrap();
+        let ended = tokio::time::timeout(Duration::from_mins(1), join_all((0..count).map(attempt))).await.unwrap();
         assert_eq!(ended.into_iter().filter(|is_leader| *is_leader.as_ref().unwrap()).count(), 1);
     }
 
@@ -150,7 +150,7 @@ mod tests {
         {
             // As if all shared threads had just begun slow attempts.
             let mut state = attempts.state.lock();
-            (state.threads, state.progress_at) = (attempts.eager_threads, Instant::now() + Duration::from_secs(3600));
+            (state.threads, state.progress_at) = (attempts.eager_threads, Instant::now() + Duration::from_hours(1));
         }
         let held = Arc::new(());
         let holder = Arc::clone(&held);

@@ -18,7 +18,7 @@ use super::SqliteConnection;
 use crate::sqlite::{Sqlite, SqliteError, migration_sql};
 
 /// The SDK's default for its own migrations.
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 type Step<'e, T> = BoxFuture<'e, Result<T, MigrateError>>;
 

@@ -119,7 +119,7 @@ impl Revocation {
 
 async fn barrier(database: &Database, authorization: &Arc<Authorization>) -> Result<(), db::Error> {
     Arc::clone(authorization).scope(database.linearize()).await?;
-    authorization.settle();
+    authorization.mark_barrier_passed();
     Ok(())
 }
 

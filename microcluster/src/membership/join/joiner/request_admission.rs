@@ -29,7 +29,7 @@ const NEXT_PROBE_AFTER: Duration = Duration::from_millis(50);
 /// How long to retry while the cluster is unavailable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to retry while the cluster is slow, or has failed after it had queued this joiner.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
+const BUSY_TIMEOUT: Duration = Duration::from_mins(1);
 /// The delay between two rounds.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(1));
 /// The status with which the cluster asks a joiner to wait for its turn.
@@ -208,6 +208,8 @@ fn checked(response: JoinResponse) -> Result<JoinResponse, InitError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use microcluster_client::{Fingerprint, Server};
 
     use super::*;
@@ -222,7 +224,7 @@ mod tests {
         let mut failures = Failures::default();
         assert!(failures.add(address, status(503)).is_ok());
         let rejected = failures.add(address, status(404)).unwrap_err();
-        assert!(matches!(rejected, InitError::Rejected { code: 404, .. }));
+        assert_matches!(rejected, InitError::Rejected { code: 404, .. });
     }
 
     #[test]
@@ -234,14 +236,14 @@ mod tests {
             || Error::Tls { server: Server::Tls(address), source: TlsError::WrongCertificate { presented, pinned } };
         let mut failures = Failures::default();
         failures.add(address, late()).unwrap();
-        assert!(matches!(failures.most_informative(), InitError::Unreachable { tried } if tried.len() == 1));
+        assert_matches!(failures.most_informative(), InitError::Unreachable { tried } if tried.len() == 1);
         let mut failures = Failures::default();
         failures.add(address, late()).unwrap();
         failures.add(address, other()).unwrap();
-        assert!(matches!(failures.most_informative(), InitError::OtherCluster { .. }));
+        assert_matches!(failures.most_informative(), InitError::OtherCluster { .. });
         let mut failures = Failures::default();
         failures.add(address, other()).unwrap();
         failures.add(address, status(503)).unwrap();
-        assert!(matches!(failures.most_informative(), InitError::Rejected { code: 503, .. }));
+        assert_matches!(failures.most_informative(), InitError::Rejected { code: 503, .. });
     }
 }

@@ -16,7 +16,7 @@ use crate::membership::tables::{schema, settings};
 
 const ROW: &str = "last_recovery";
 /// For this long, the lost members are expected to return. Later, their addresses may belong to other machines.
-const RETURN_PERIOD: Duration = Duration::from_secs(30 * 86_400);
+const RETURN_PERIOD: Duration = Duration::from_hours(30 * 24);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LastRecovery {

@@ -188,9 +188,7 @@ impl ClockSteps {
     /// A full backup is dated after its copy, which can take long. So it shows a step only by being too early.
     fn add_fulls(&mut self, until: Option<(Run, u64)>) {
         let is_reached = |full: &Full| until.is_none_or(|(run, index)| (full.run, full.index) <= (Some(run), index));
-        while self.coming.front().is_some_and(is_reached)
-            && let Some(full) = self.coming.pop_front()
-        {
+        while let Some(full) = self.coming.pop_front_if(|full| is_reached(full)) {
             if let Some(latest_ms) = self.latest_ms.filter(|latest_ms| is_step(*latest_ms, full.made_at_ms)) {
                 self.step_back(latest_ms, full.made_at_ms);
             }

@@ -14,7 +14,7 @@ use crate::modules::backup::offline_check::BackupError;
 use crate::modules::backup::s3::{Object, S3Error};
 
 /// A full backup can be this far ahead of the newest log segment without a gap: the next segment is still to come.
-const LOG_LAG_MAX: Duration = Duration::from_secs(120);
+const LOG_LAG_MAX: Duration = Duration::from_mins(2);
 
 /// A time range in which every point in time can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

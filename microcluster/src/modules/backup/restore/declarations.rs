@@ -27,7 +27,7 @@ impl Restores {
         {
             return;
         }
-        task.set_policy(RetryPolicy::strict(Backoff::new(Duration::from_secs(1), Duration::from_secs(60))));
+        task.set_policy(RetryPolicy::strict(Backoff::new(Duration::from_secs(1), Duration::from_mins(1))));
         loop {
             node.upgrades.wait_until_upgraded().await;
             let (unchanged, restores) = (vec![Statement::new("SELECT 1")], self.clone());

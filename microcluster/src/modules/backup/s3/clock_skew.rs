@@ -6,6 +6,7 @@
 use std::fmt::Write;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use data_encoding::HEXLOWER;
 use http::header::{AUTHORIZATION, DATE};
 use http::{Request, Response};
 use microcluster_client::internal::QueryString;
@@ -63,20 +64,16 @@ fn sign_again<B>(request: &mut Request<B>, credential: &AwsCredential, region: &
     write!(canonical, "\n{signed}\n{}", header("x-amz-content-sha256")?).ok()?;
 
     let scope = format!("{}/{region}/s3/aws4_request", time.get(..8)?);
-    let hash = hex(digest::digest(&digest::SHA256, canonical.as_bytes()).as_ref());
+    let hash = HEXLOWER.encode(digest::digest(&digest::SHA256, canonical.as_bytes()).as_ref());
     let mac = |key: Vec<u8>, text: &str| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
     };
     let key = scope.split('/').fold(format!("AWS4{}", credential.secret_key).into_bytes(), mac);
-    let signature = hex(&mac(key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}")));
+    let signature = HEXLOWER.encode(&mac(key, &format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}")));
     let id = &credential.key_id;
     let value = format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={signed}, Signature={signature}");
     request.headers_mut().insert(AUTHORIZATION, value.parse().ok()?);
     Some(())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -163,6 +163,8 @@ impl HttpService for TokenTransport {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn source_of(variables: &[(&str, &str)]) -> Result<CredentialSource, SettingsError> {
@@ -174,8 +176,8 @@ mod tests {
     #[test]
     fn the_metadata_service_is_no_fallback() {
         let mock = ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1");
-        assert!(matches!(source_of(&[mock]), Err(SettingsError::NoCredentials)));
-        assert!(matches!(source_of(&[mock, ("AWS_ROLE_ARN", "role")]), Err(SettingsError::NoCredentials)));
+        assert_matches!(source_of(&[mock]), Err(SettingsError::NoCredentials));
+        assert_matches!(source_of(&[mock, ("AWS_ROLE_ARN", "role")]), Err(SettingsError::NoCredentials));
         let enabled = ("AWS_EC2_METADATA_DISABLED", "false");
         for half in ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"] {
             assert!(

@@ -91,6 +91,8 @@ fn profile_values<'a>(text: &'a str, profile: &str) -> BTreeMap<String, &'a str>
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn read(text: &str, profile: &str) -> Result<AwsCredential, SettingsError> {
@@ -106,7 +108,7 @@ mod tests {
         let text = "[default]\r\naws_access_key_id=a\r\n[ other ] # backups\r\naws_access_key_id = \"b\"\r\n\
                     # aws_access_key_id = old\r\naws_secret_access_key = c#= ; new\r\naws_session_token =\r\n";
         assert_eq!(read(text, "other").unwrap(), keys("b", "c#="));
-        assert!(matches!(read(text, "default"), Err(SettingsError::Profile { .. })));
+        assert_matches!(read(text, "default"), Err(SettingsError::Profile { .. }));
     }
 
     #[test]
@@ -124,6 +126,6 @@ mod tests {
             (tempfile::NamedTempFile::new().unwrap(), "[p]\naws_access_key_id=\naws_secret_access_key=b");
         std::fs::write(file.path(), text).unwrap();
         CredentialsFile::open(file.path().to_owned(), "p".to_owned()).unwrap();
-        assert!(matches!(read(text, "p"), Err(SettingsError::EmptyValue { name: KEY_ID, .. })));
+        assert_matches!(read(text, "p"), Err(SettingsError::EmptyValue { name: KEY_ID, .. }));
     }
 }

@@ -93,6 +93,8 @@ pub(super) fn is_set_to(variable: Variable<'_>, name: &str, expected: &str) -> b
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn url(address: &str, variables: &[(&str, &str)]) -> Result<String, SettingsError> {
@@ -102,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_server_must_be_configured() {
-        assert!(matches!(url("s3://abc", &[]), Err(SettingsError::NoServer)));
+        assert_matches!(url("s3://abc", &[]), Err(SettingsError::NoServer));
         let amazon = [("AWS_REGION", "eu-west-1")];
         assert_eq!(url("s3://abc", &amazon).unwrap(), "https://abc.s3.eu-west-1.amazonaws.com/");
         assert_eq!(url("s3://a.c", &amazon).unwrap(), "https://s3.eu-west-1.amazonaws.com/a.c");
@@ -114,8 +116,8 @@ mod tests {
         assert_eq!(url("s3://abc", &virtual_hosted).unwrap(), "http://abc.store:9/");
         for wrong in ["store:9", "http://store:99999", "http://id:secret@store", "http://store?a", "http://a{b"] {
             let url = url("s3://abc", &[("AWS_ENDPOINT_URL", wrong)]);
-            assert!(matches!(url, Err(SettingsError::Endpoint { .. })), "{wrong}");
+            assert_matches!(url, Err(SettingsError::Endpoint { .. }), "{wrong}");
         }
-        assert!(matches!(url("s3://abc", &[("AWS_REGION", "x.example/")]), Err(SettingsError::Region)));
+        assert_matches!(url("s3://abc", &[("AWS_REGION", "x.example/")]), Err(SettingsError::Region));
     }
 }

@@ -9,7 +9,7 @@ use super::error::S3Error;
 
 /// How long a request is retried after transient errors.
 pub(super) const RETRY_TRANSIENT: RetryConfig =
-    RetryConfig { backoff: BACKOFF, max_retries: usize::MAX, retry_timeout: Duration::from_secs(120) };
+    RetryConfig { backoff: BACKOFF, max_retries: usize::MAX, retry_timeout: Duration::from_mins(2) };
 const BACKOFF: BackoffConfig =
     BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(5), base: 3.0 };
 /// For callers that report failures and have a retry loop of their own.

@@ -38,7 +38,7 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The checksum of a larger body is computed on a blocking thread.
 const INLINE_HASH_BYTES_MAX: usize = 256 << 10;
 /// How long a server may take to assemble the parts of an upload. It reports no progress meanwhile.
-const COMPLETION_TIME: Duration = Duration::from_secs(900);
+const COMPLETION_TIME: Duration = Duration::from_mins(15);
 /// Until the server has responded once, its address may be wrong, so only this many failures are retried.
 const FIRST_CONTACT_RETRIES: u32 = 1;
 
@@ -209,6 +209,6 @@ mod tests {
         };
         assert!(limit(Method::PUT, "/key?partNumber=1&uploadId=7", 64 << 20) * 3 < RETRY_TRANSIENT.retry_timeout);
         assert!(limit(Method::POST, "/key?uploads=", 0) * 3 < RETRY_TRANSIENT.retry_timeout);
-        assert!(limit(Method::POST, "/key?uploadId=7", 1_000) > Duration::from_secs(600));
+        assert!(limit(Method::POST, "/key?uploadId=7", 1_000) > Duration::from_mins(10));
     }
 }

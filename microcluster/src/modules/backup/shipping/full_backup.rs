@@ -15,9 +15,9 @@ use crate::modules::backup::create::{CreateError, check_source, take};
 use crate::repair::divergence_check;
 
 /// The longest time between two listings of the log.
-const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
+const AUDIT_INTERVAL: Duration = Duration::from_hours(1);
 /// The maximum is long, because each attempt can copy the whole database.
-const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(600));
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_mins(10));
 /// A backup that is dated further in the future comes from a wrong clock, and does not count.
 const AHEAD_MAX_MS: i64 = 3_600_000;
 

@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::state::State;
 
 /// Each restore leaves a gap until its full backup. A longer one is reported: S3 was unavailable, or the copy is slow.
-const RESTORE_GAP_MAX: Duration = Duration::from_secs(60);
+const RESTORE_GAP_MAX: Duration = Duration::from_mins(1);
 
 impl ShipError {
     /// Replaces the advice to take the prefix over, if that would hide writes.

@@ -19,7 +19,7 @@ use crate::node::Node;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a member tests its own access to the bucket.
-const PROBE_INTERVAL: Duration = Duration::from_secs(600);
+const PROBE_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The result of polling the members.
 pub(super) struct Comparison {

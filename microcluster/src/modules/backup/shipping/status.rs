@@ -10,7 +10,7 @@ use crate::modules::backup::bucket::timestamp;
 use crate::support::metrics::{Metrics, number};
 
 /// The log is late once its next segment is overdue by this time.
-const LATE_AFTER: Duration = Duration::from_secs(60);
+const LATE_AFTER: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
 pub(super) struct ShippingState {

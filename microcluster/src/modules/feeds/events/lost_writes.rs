@@ -17,7 +17,7 @@ use crate::supervisor::Task;
 use crate::tasks::blocking;
 
 /// How long the status reports a divergence.
-const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
+const REPORTED_FOR: Duration = Duration::from_hours(24);
 
 impl Events {
     /// The recent divergences of all members, from the local replica.

@@ -67,7 +67,7 @@ impl Polls {
 mod tests {
     use super::*;
 
-    const DAY: Duration = Duration::from_secs(24 * 3600);
+    const DAY: Duration = Duration::from_hours(24);
 
     #[test]
     fn a_restart_is_distinguished_from_a_second_machine() {

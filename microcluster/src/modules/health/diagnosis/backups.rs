@@ -9,9 +9,9 @@ use super::problem::Problem;
 use super::survey::Survey;
 
 /// A gap in the backups cannot be fixed, so it needs attention only for this time. `doc/alerts.yml` has the same.
-const GAP_REPORTED_FOR: Duration = Duration::from_secs(3600);
+const GAP_REPORTED_FOR: Duration = Duration::from_hours(1);
 /// The same for lost objects and foreign writers, whose cause the operator has to find.
-const INCIDENT_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
+const INCIDENT_REPORTED_FOR: Duration = Duration::from_hours(24);
 
 /// The leader uploads, so only its status counts. The copies of the other members may be old.
 pub(super) fn of_bucket(survey: &Survey, now: Timestamp) -> Vec<Problem> {

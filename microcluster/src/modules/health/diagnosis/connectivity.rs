@@ -159,6 +159,8 @@ pub(super) fn is_reached(survey: &Survey, name: &Name) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use microcluster_client::{ProbeResult, Timestamp};
 
     use super::*;
@@ -208,8 +210,8 @@ mod tests {
         let disks = |members: &str| Problem::NoQuorumOfDisks { members: members.into() };
         assert_eq!(cause(["ONLINE"; 3], &["c1", "c3"]), disks("c1, c3"));
         assert_eq!(cause(["ONLINE", "ONLINE", "UNREACHABLE"], &["c2"]), disks("c2"));
-        assert!(matches!(cause(["ONLINE"; 3], &["c3"]), Problem::NoQuorum { .. }));
-        assert!(matches!(cause(["ONLINE", "UNREACHABLE", "UNREACHABLE"], &["c1"]), Problem::NoQuorum { .. }));
+        assert_matches!(cause(["ONLINE"; 3], &["c3"]), Problem::NoQuorum { .. });
+        assert_matches!(cause(["ONLINE", "UNREACHABLE", "UNREACHABLE"], &["c1"]), Problem::NoQuorum { .. });
     }
 
     #[test]

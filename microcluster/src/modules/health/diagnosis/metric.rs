@@ -32,7 +32,7 @@ use crate::support::metrics::Metrics;
 /// The least time between two diagnoses.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// An older diagnosis is not exported.
-const LIFETIME: Duration = Duration::from_secs(600);
+const LIFETIME: Duration = Duration::from_mins(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const _: () = {
     assert!(INTERVAL.as_millis() + REQUEST_TIMEOUT.as_millis() < LIFETIME.as_millis());

@@ -130,6 +130,8 @@ fn with_address(name: &Name, address: Address) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use microcluster_client::{Timestamp, UpgradeStatus};
 
     use super::*;
@@ -174,10 +176,10 @@ mod tests {
 
     #[test]
     fn with_one_quorum_the_advice_concerns_the_side_without_it() {
-        assert!(matches!(found("ONLINE", meet(|other| other.is_running = true))[..], [Problem::StrayMember { .. }]));
-        assert!(matches!(found("ONLINE", meet(|_| {}))[..], [Problem::StoppedStray { .. }]));
-        assert!(matches!(found("UNREACHABLE", meet(serve))[..], [Problem::Superseded { .. }]));
-        assert!(matches!(found("UNREACHABLE", meet(|_| {}))[..], [Problem::MissedRecovery { .. }]));
+        assert_matches!(found("ONLINE", meet(|other| other.is_running = true))[..], [Problem::StrayMember { .. }]);
+        assert_matches!(found("ONLINE", meet(|_| {}))[..], [Problem::StoppedStray { .. }]);
+        assert_matches!(found("UNREACHABLE", meet(serve))[..], [Problem::Superseded { .. }]);
+        assert_matches!(found("UNREACHABLE", meet(|_| {}))[..], [Problem::MissedRecovery { .. }]);
         let after_a_drill = found("UNREACHABLE", meet(|other| other.was_recovery_needless = true));
         assert_eq!(after_a_drill, [Problem::NoQuorum { unresponsive: "c2".into() }]);
     }

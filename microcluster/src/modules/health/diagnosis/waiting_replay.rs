@@ -37,6 +37,8 @@ pub(super) fn of_cluster(survey: &Survey) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use microcluster_client::{ProbeResult, Timestamp};
 
     use super::*;
@@ -72,7 +74,7 @@ mod tests {
             (record.shortage, record.divergence.waits_before_index) = (Some("it fails".to_owned()), Some(7));
         }
         let problems = diagnosis::of(&survey, Timestamp::now());
-        assert!(matches!(problems[..], [Problem::AllWaitForRelease { .. }]), "{problems:?}");
+        assert_matches!(problems[..], [Problem::AllWaitForRelease { .. }], "{problems:?}");
     }
 
     #[test]

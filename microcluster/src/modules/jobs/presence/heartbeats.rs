@@ -184,7 +184,7 @@ mod tests {
         let query = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()], beat_period_ms: None };
         memory.note("agents", "a", Duration::from_secs(15), at(0));
         memory.note("agents", "b", Duration::from_secs(5), at(0));
-        memory.note("agents", "c", Duration::from_secs(60), at(0));
+        memory.note("agents", "c", Duration::from_mins(1), at(0));
         let present = |seconds| memory.present(&query, at(seconds));
         assert_eq!(present(4), [("a".into(), 11_000), ("b".into(), 1_000)].into());
         assert_eq!(present(5), [("a".into(), 10_000)].into());

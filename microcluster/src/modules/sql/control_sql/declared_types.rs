@@ -1,6 +1,7 @@
 //! Serializes values by their column's declared type, because SQLite stores booleans as numbers and timestamps as
 //! strings.
 
+use data_encoding::HEXLOWER;
 use serde_json::Value as Json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -59,10 +60,7 @@ fn number(real: f64) -> Json {
 
 /// A blob as text, or as an SQL literal if it is not valid UTF-8.
 fn text_of_blob(bytes: Vec<u8>) -> String {
-    String::from_utf8(bytes).unwrap_or_else(|e| {
-        let hex: String = e.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("x'{hex}'")
-    })
+    String::from_utf8(bytes).unwrap_or_else(|e| format!("x'{}'", HEXLOWER.encode(e.as_bytes())))
 }
 
 /// Formats a Unix time in RFC 3339.

@@ -1,5 +1,7 @@
 //! A tool that extends, replaces and adds commands.
 
+use std::assert_matches;
+
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use microcluster_client::Name;
@@ -85,7 +87,7 @@ fn the_application_gets_the_commands_that_it_adds_or_replaces() {
         ("tokens --shop a audit", Own::Tokens { shop: "a".into(), command: Audit::Audit }),
     ] {
         let command = parse(line).expect(line).command;
-        assert!(matches!(&command, Merged::Own(own) if *own == expected), "{line}: {command:?}");
+        assert_matches!(&command, Merged::Own(own) if *own == expected, "{line}: {command:?}");
     }
     for line in ["status --check", "cluster remove c2", "tokens list", "events"] {
         assert!(parse(line).is_err(), "{line} is replaced");
@@ -98,12 +100,12 @@ fn the_other_built_in_commands_stay() {
     for line in ["cluster list", "cluster show drain", "waitready"] {
         let command = parse(line).expect(line).command;
         let Merged::BuiltIn(BuiltIn::Daemon(command)) = command else { panic!("{line}: {command:?}") };
-        assert!(matches!(command, cli::Command::Cluster(_) | cli::Command::Waitready(_)), "{line}");
+        assert_matches!(command, cli::Command::Cluster(_) | cli::Command::Waitready(_), "{line}");
     }
     for line in ["users list", "users sql list", "backup file.db"] {
         let command = parse(line).expect(line).command;
         let Merged::BuiltIn(BuiltIn::Operator(command)) = command else { panic!("{line}: {command:?}") };
-        assert!(matches!(command, OperatorCommand::Users(_) | OperatorCommand::Backup(_)), "{line}");
+        assert_matches!(command, OperatorCommand::Users(_) | OperatorCommand::Backup(_), "{line}");
     }
     assert_eq!(parse("log --target c1").unwrap().target.unwrap(), "c1");
 }

@@ -30,7 +30,7 @@ use crate::escape;
 /// The ports to which kubelogin has the browser sent back, so that one client at the issuer serves both programs.
 const PORTS: [u16; 2] = [8000, 18000];
 /// How long a person may take to sign in.
-const SIGN_IN_TIMEOUT: Duration = Duration::from_secs(600);
+const SIGN_IN_TIMEOUT: Duration = Duration::from_mins(10);
 /// RFC 8628: the polling interval for the token, and the amount that `slow_down` adds to it.
 const POLL_SECONDS: u64 = 5;
 /// The device flow gives up after this many temporary errors in a row.

@@ -20,7 +20,7 @@ use crate::cli::terminal::progress::ProgressLine;
 
 /// How long a chunk is retried while the cluster responds with 503, and the pause between two tries unless the daemon
 /// names one.
-const RETRIES_DURATION: Duration = Duration::from_secs(120);
+const RETRIES_DURATION: Duration = Duration::from_mins(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that are read at a time.
 const PART_BYTES: u64 = 1 << 20;

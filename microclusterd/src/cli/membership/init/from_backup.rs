@@ -19,7 +19,7 @@ use crate::cli::terminal::output::{advise, note, whole_seconds};
 /// How long a member of the old cluster may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The lifetime of the join tokens that `--keep members` prints, as for `tokens add`.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);
+const TOKEN_LIFETIME: Duration = Duration::from_hours(3);
 
 /// What a new cluster keeps of the one in a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -15,7 +15,7 @@ use crate::cli::terminal::output::{Field, Listing};
 use crate::cli::terminal::program_name::named;
 
 /// A run of a job that takes longer is shown.
-const LONG_RUN: Duration = Duration::from_secs(60);
+const LONG_RUN: Duration = Duration::from_mins(1);
 
 /// A round-trip time for people, or the failure.
 pub(crate) fn round_trip(result: &ProbeResult) -> Result<String, &str> {

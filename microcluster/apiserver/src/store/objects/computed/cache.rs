@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    const KEPT: Kept = Kept { age: Duration::from_secs(3600), changes: 100, bytes: 1 << 20 };
+    const KEPT: Kept = Kept { age: Duration::from_hours(1), changes: 100, bytes: 1 << 20 };
 
     fn listed(objects: &[(&str, &str)]) -> BTreeMap<FullName, String> {
         objects.iter().map(|(name, body)| ((String::new(), (*name).to_owned()), (*body).to_owned())).collect()

@@ -1,6 +1,7 @@
 //! Tests call multiplexing and the lifetime of a connection.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+use std::assert_matches;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -60,12 +61,12 @@ async fn a_large_call_does_not_delay_the_others() {
     let mut prompt = ends.recv().await.unwrap();
     assert_eq!(read_write(&mut prompt).await, [kind::PING]);
     prompt.write_all(&response(1, Reply::Campaigning)).await.unwrap();
-    assert!(matches!(small.await.unwrap(), Ok(Reply::Campaigning)));
+    assert_matches!(small.await.unwrap(), Ok(Reply::Campaigning));
     assert!(large.try_recv().is_err(), "it is on its way");
     let frame = FramedRead::new(&mut bulk, message::frames()).next().await.unwrap().unwrap();
     assert_eq!(Frame::parse(frame.freeze()).unwrap().kind, kind::WRITE);
     bulk.write_all(&response(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
-    assert!(matches!(large.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
+    assert_matches!(large.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,7 +129,7 @@ fn waits_for_a_slow_response_while_the_peer_responds_to_pings() {
             far.write_all(&response(pings, Reply::Pong(Pong { node_id: 2, applied_index: 0 }))).await.unwrap();
         }
         far.write_all(&response(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
-        assert!(matches!(reply.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
+        assert_matches!(reply.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy))));
     });
 }
 

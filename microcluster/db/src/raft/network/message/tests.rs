@@ -1,6 +1,7 @@
 //! Tests that messages round-trip, and that arbitrary bytes decode to a message or an error.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -230,13 +231,13 @@ proptest! {
 fn a_wrong_count_of_entries_allocates_no_memory() {
     let head = AppendHead { vote: Vote::new(1, 1), prev_log_id: None, leader_commit: None, entries: u32::MAX };
     let bytes = postcard::to_vec(&head).unwrap();
-    assert!(matches!(decode_append(bytes.into()), Err(MessageError::Short(0))));
+    assert_matches!(decode_append(bytes.into()), Err(MessageError::Short(0)));
     // A request whose text would have almost 2^63 bytes.
     let mut submission = vec![1, 1, 0, 0, 0, 0, 0, 1];
     submission.extend([0xff; 8]);
     submission.push(0x7f);
     let frame = Frame { kind: kind::WRITE, number: 1, body: submission.into() };
-    assert!(matches!(frame.call(), Err(MessageError::Malformed(_))));
+    assert_matches!(frame.call(), Err(MessageError::Malformed(_)));
 }
 
 #[test]

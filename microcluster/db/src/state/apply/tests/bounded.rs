@@ -1,5 +1,7 @@
 //! Tests which behaviour changes at [`Level::WORK_LIMITS`], and which does not.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Applies the texts to one file, from the log index 1 on.
@@ -41,7 +43,7 @@ fn date_functions_in_a_schema_need_the_level() {
     assert!(reported[8].contains("already exists"), "{}", reported[8]);
     let late = "INSERT INTO t VALUES ('1970-01-03')";
     let (_, _, outcome) = applier.apply(&[entry(10, late)]).unwrap().remove(0);
-    assert!(matches!(outcome, Outcome::Failed(Failure::Constraint { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Failed(Failure::Constraint { .. }));
 }
 
 /// After a restore, a cluster of an earlier version could have such a schema, and then no member could read it.
@@ -118,6 +120,6 @@ fn a_recursion_through_large_values_ends() {
         "SELECT max(length(x || '')) FROM (SELECT x FROM t ORDER BY rowid DESC)",
     ] {
         let outcome = run(allowed);
-        assert!(matches!(outcome, Outcome::Done(_)), "{allowed}: {outcome:?}");
+        assert_matches!(outcome, Outcome::Done(_), "{allowed}: {outcome:?}");
     }
 }

@@ -1,5 +1,7 @@
 //! With deferred foreign keys, a request has the same outcome however a member batches the entries.
 
+use std::assert_matches;
+
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -37,7 +39,7 @@ fn a_negative_count_hides_no_violation_of_the_next_request() {
     let dir = tempfile::tempdir().unwrap();
     let texts = ["INSERT INTO child VALUES (1); INSERT INTO parent VALUES (7)", "INSERT INTO child VALUES (2)"];
     let responses = applier(dir.path(), "state.db").apply(&entries(texts)).unwrap();
-    assert!(matches!(responses[1].2, Outcome::Failed(Failure::Constraint { .. })), "{responses:?}");
+    assert_matches!(responses[1].2, Outcome::Failed(Failure::Constraint { .. }), "{responses:?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What an auto-extension registers is unavailable to new writes, but not to old entries and the stored schema.
 #![allow(unsafe_code)]
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::time::Duration;
@@ -57,7 +58,7 @@ impl Leader {
     #[track_caller]
     fn replay(&mut self, body: Body) {
         let responses = self.applier.apply(&[self.next_entry(body)]).unwrap();
-        assert!(matches!(responses[0].2, Outcome::Done(_)), "{responses:?}");
+        assert_matches!(responses[0].2, Outcome::Done(_), "{responses:?}");
     }
 
     /// Runs a new write. Returns the rejection that is logged in place of its SQL.
@@ -66,7 +67,7 @@ impl Leader {
         let mut entry = self.next_entry(if is_script { script(sql) } else { statement(sql) });
         let request = Decoded::of(&entry).unwrap().requests.remove(0);
         let candidate =
-            Candidate { request, preconditions: Vec::new(), client: String::new(), timeout: Duration::from_secs(60) };
+            Candidate { request, preconditions: Vec::new(), client: String::new(), timeout: Duration::from_mins(1) };
         let propose = |command, _| entry.payload = EntryPayload::Normal(command);
         let quotas = Arc::new(Quotas::new(&Budgets::default(), self.dir.path()));
         self.applier.execute_first([candidate].into(), (1, 1), (&Arc::default(), &quotas), propose).unwrap();
@@ -248,7 +249,7 @@ fn a_failure_for_an_unknown_name_is_not_logged() {
         "CREATE INDEX i ON t(a COLLATE backwards)",
         "INSERT INTO t SELECT value FROM generate_series(1, 2)",
     ] {
-        assert!(matches!(leader.write(sql), Some(Failure::Sql { .. })), "{sql}");
+        assert_matches!(leader.write(sql), Some(Failure::Sql { .. }), "{sql}");
     }
 }
 

@@ -129,6 +129,8 @@ pub(crate) fn add_clock_to_checks(connection: &Connection) -> Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -147,7 +149,7 @@ mod tests {
             let table = |condition| format!("CREATE TABLE t(at DEFAULT (date('now')), check(x), CHECK ({condition}))");
             assert_eq!(with_clock_in_checks(&table(condition)), table(expected));
         }
-        assert!(matches!(with_clock_in_checks("SELECT date('now'), 'check'"), Cow::Borrowed(_)));
+        assert_matches!(with_clock_in_checks("SELECT date('now'), 'check'"), Cow::Borrowed(_));
     }
 
     #[test]

@@ -20,11 +20,11 @@ impl Executor {
     }
 
     /// After a request that has changed the schema, gives all connections the state of one that has just loaded it.
-    pub fn settle_schema(&self) -> rusqlite::Result<()> {
+    pub fn reload_schema_if_needed(&self) -> rusqlite::Result<()> {
         // An imported table of statistics may have other columns. A reload is always right.
-        let is_settled = self.exceptions().and_then(|it| self.has_only_added(&it)).unwrap_or(false);
+        let is_current = self.exceptions().and_then(|it| self.has_only_added(&it)).unwrap_or(false);
         self.guard.reset_additions();
-        if is_settled { Ok(()) } else { self.make_all_reload_schema() }
+        if is_current { Ok(()) } else { self.make_all_reload_schema() }
     }
 
     /// The condition for a new object after which this connection may differ from a new one.

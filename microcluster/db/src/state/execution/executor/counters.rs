@@ -34,7 +34,7 @@ pub(crate) struct ConnectionState {
 
 impl Executor {
     /// Gives both functions the results that were `seen`.
-    pub(super) fn settle(&self, seen: ConnectionState) -> rusqlite::Result<()> {
+    pub(super) fn set_connection_state(&self, seen: ConnectionState) -> rusqlite::Result<()> {
         if self.connection_state() != seen {
             let changes = seen.changes.cast_signed();
             self.engine_execute("SAVEPOINT settle", ())?;
@@ -60,7 +60,7 @@ impl Executor {
         let mut seen = self.connection_state();
         for (index, statement) in (0..).zip(statements) {
             self.engine_execute("SAVEPOINT statement", ())?;
-            self.settle(seen)?;
+            self.set_connection_state(seen)?;
             self.guard.set_mode(Mode::Write(scope));
             self.run_statement(index, statement?.borrow(), scope, collected)?;
             if self.connection.is_autocommit() {

@@ -122,8 +122,7 @@ fn has_heap_limit() -> bool {
 
 /// Cuts a message, which may quote a long statement, because outcomes are replicated and kept.
 pub(crate) fn cut(mut message: String) -> String {
-    let end = (0..=MESSAGE_BYTES_MAX.min(message.len())).rev().find(|end| message.is_char_boundary(*end));
-    message.truncate(end.unwrap_or_default());
+    message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
     message
 }
 

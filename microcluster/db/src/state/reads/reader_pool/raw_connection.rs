@@ -74,7 +74,7 @@ mod tests {
         for (index, (read, idle)) in reads.into_iter().enumerate() {
             // The first use of a connection always allocates.
             for read in [|_: &Connection| Ok(()), read] {
-                readers.with(Duration::from_secs(60), |reader| reader.lend(|db| Ok(read(db)?))).unwrap();
+                readers.with(Duration::from_mins(1), |reader| reader.lend(|db| Ok(read(db)?))).unwrap();
             }
             assert_eq!(readers.pool.lock().idle.len(), idle, "read {index}");
         }

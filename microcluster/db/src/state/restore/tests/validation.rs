@@ -1,5 +1,7 @@
 //! What a restore rejects, and what it accepts with a warning.
 
+use std::assert_matches;
+
 use rusqlite::functions::FunctionFlags;
 
 use super::*;
@@ -89,7 +91,7 @@ fn later_trouble_is_reported() {
         ),
     ] {
         let warnings = prepare(script).unwrap();
-        assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{script}: {warnings:?}");
+        assert_matches!(&warnings[..], [warning] if warning.contains(expected), "{script}: {warnings:?}");
     }
 }
 

@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use data_encoding::HEXLOWER;
+
 use super::Csv;
 use super::dates::{DateColumn, DateError, is_serial};
 use super::records::Cell;
@@ -85,9 +87,7 @@ impl fmt::Display for Value<'_> {
             Value::Null => f.write_str("NULL"),
             // SQLite would stop reading the statement at the NUL.
             Value::Text(text) if text.contains('\0') => {
-                f.write_str("CAST(x'")?;
-                text.bytes().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-                f.write_str("' AS TEXT)")
+                write!(f, "CAST(x'{}' AS TEXT)", HEXLOWER.encode_display(text.as_bytes()))
             }
             Value::Text(text) if text.contains('\'') => write!(f, "'{}'", text.replace('\'', "''")),
             Value::Text(text) => write!(f, "'{text}'"),

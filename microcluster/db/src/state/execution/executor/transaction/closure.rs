@@ -94,7 +94,7 @@ impl TransactionExecutor {
             self.engine_execute("SAVEPOINT statement", ())?;
         }
         if analysis.asks_for_connection_state || !analysis.counts_changes {
-            self.settle_connection_state()?;
+            self.restore_connection_state()?;
         }
         let mut collected = Collected { size: step.results_bytes, ..Collected::default() };
         let ran = self.as_applier(&statement.sql, || {
@@ -160,9 +160,9 @@ impl TransactionExecutor {
     /// Restores the results of `last_insert_rowid()` and `changes()` before a statement that uses them. A failed
     /// statement, or the pending changes of a full-text table, may have changed them. The caller must hold the write
     /// lock, because this method writes.
-    pub fn settle_connection_state(&self) -> Result<(), Error> {
+    pub fn restore_connection_state(&self) -> Result<(), Error> {
         match self.seen.get() {
-            Some(seen) => Ok(self.settle(seen)?),
+            Some(seen) => Ok(self.set_connection_state(seen)?),
             None => self.reset_connection_state(),
         }
     }
