@@ -6,11 +6,9 @@ use std::path::PathBuf;
 #[cfg(feature = "s3")]
 use std::sync::Arc;
 
-use tokio::signal::unix::SignalKind;
-
 use crate::components::OptionalComponents;
 use crate::config::{BackupSchedule, Settings};
-use crate::db::{LogEntries, ModuleSchemas, SchemaUpdate};
+use crate::db::{ModuleSchemas, SchemaUpdate};
 use crate::module::Module;
 use crate::modules::backup::{AccessQuery, CredentialTable};
 #[cfg(feature = "s3")]
@@ -43,20 +41,6 @@ pub(crate) struct Application {
     /// The backups to S3. [`Application::validate`] turns them into a component.
     #[cfg(feature = "s3")]
     pub bucket: Option<(BackupBucket, BackupSchedule)>,
-    /// The origins that the operator allows, by the name of their server.
-    pub server_origins: Vec<(String, String)>,
-    /// The address that is open until bootstrap or join. Parsed at startup.
-    pub pre_init_listen: Option<String>,
-    /// Where the daemon listens as a member, if not on its cluster address. Parsed at startup.
-    pub listen: Option<String>,
-    /// Where `/livez` and `/readyz` are served over plain HTTP. Parsed at startup.
-    pub health_listen: Option<String>,
-    /// The signals that stop the daemon, if not the default ones.
-    pub stop_signals: Option<Vec<SignalKind>>,
-    /// The file of the audit log.
-    pub audit_log: Option<PathBuf>,
-    /// The log entries whose failing writes a sole member drops at startup.
-    pub skipped_entries: Vec<LogEntries>,
     /// Passes the daemon to the database handles that were made before its start.
     pub slot: DaemonSlot,
     /// How often `Builder::api_extensions` was called.
@@ -77,31 +61,20 @@ impl Application {
             optional: OptionalComponents::default(),
             #[cfg(feature = "s3")]
             bucket: None,
-            server_origins: Vec::new(),
-            pre_init_listen: None,
-            listen: None,
-            health_listen: None,
-            stop_signals: None,
-            audit_log: None,
-            skipped_entries: Vec::new(),
             slot: DaemonSlot::default(),
             api_extension_lists: 0,
         }
     }
 
-    /// Merges the modules, and checks everything that needs no file. The error says what the application must change.
+    /// Merges the modules, and checks what they declare. The error says what the application must change.
     pub fn validate(&mut self) -> Result<(), String> {
         self.check_lists()?;
-        self.settings.budgets.check().map_err(|e| e.to_string())?;
-        self.settings.operation_limits.check()?;
         self.add_built_in();
         self.merge_modules().map_err(|e| e.to_string())?;
         self.add_backups();
         self.add_server_origins();
         let Application { settings, root, .. } = self;
-        (settings.schema_external_version, settings.serves_since.schema) =
-            (root.schema.len() as u64, root.serves_since);
-        settings.rejected.append(&mut root.rejected_settings);
+        settings.schema_external_version = root.schema.len() as u64;
         root.pem_files.extend(std::env::var_os("AWS_CA_BUNDLE").filter(|_| settings.ships_log).map(PathBuf::from));
         jobs::check(&root.jobs).map_err(|e| e.to_string())?;
         // In the order in which a new cluster applies them.
@@ -133,7 +106,7 @@ impl Application {
     }
 
     fn add_server_origins(&mut self) {
-        for (name, origin) in &self.server_origins {
+        for (name, origin) in &self.settings.server_origins {
             let added = match self.root.servers.iter_mut().find(|(known, _)| known == name) {
                 Some((_, server)) => server.add_origin(origin),
                 None => Err("does not exist; `microctl servers list` shows the names".to_owned()),
@@ -147,7 +120,7 @@ impl Application {
     /// that were released. Also rejects a version that the schema does not have.
     fn check_lists(&self) -> Result<(), String> {
         let updates = self.root.schema.len() as u64;
-        if let Some(since) = self.root.serves_since.filter(|since| *since > updates) {
+        if let Some(since) = self.settings.serves_since.schema.filter(|since| *since > updates) {
             return Err(format!(
                 "Builder::serves_schema_since({since}) names more than the {updates} schema migrations"
             ));

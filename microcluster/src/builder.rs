@@ -29,16 +29,6 @@ use crate::modules;
 use crate::modules::backup::BackupBucket;
 use crate::modules::feeds::History;
 
-/// Shortest time between two heartbeats.
-const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Shortest time between two comparisons of the members' databases.
-const VERIFY_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// Longest time between two comparisons of the members' databases.
-const VERIFY_INTERVAL_MAX: Duration = Duration::from_hours(365 * 24);
-
-/// Longest time that a hook may take. The limit keeps sums of timeouts from overflowing.
-const HOOK_TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
-
 /// The entry point for running a cluster member. Start with [`Daemon::builder`].
 ///
 /// ```no_run
@@ -95,7 +85,7 @@ impl Builder {
     /// Sets how often the leader checks that the members are alive. Default: 10 s; minimum: 100 ms. This does not
     /// affect the failover time.
     pub fn heartbeat_interval(mut self, interval: Duration) -> Self {
-        self.application.settings.heartbeat_interval = interval.max(HEARTBEAT_INTERVAL_MIN);
+        self.application.settings.heartbeat_interval = interval;
         self
     }
 
@@ -103,7 +93,7 @@ impl Builder {
     /// a day; range: 1 s to a year. Every member reads its whole database for each comparison. The first comparison
     /// runs ten minutes after startup, or after one interval if that is shorter.
     pub fn verify_interval(mut self, interval: Duration) -> Self {
-        self.application.settings.verify_interval = interval.clamp(VERIFY_INTERVAL_MIN, VERIFY_INTERVAL_MAX);
+        self.application.settings.verify_interval = interval;
         self
     }
 
@@ -138,7 +128,7 @@ impl Builder {
     /// may have been acknowledged, so leave this to the operator: `microclusterd` and applications built on it have the
     /// option `--skip-entry`. Each call adds entries.
     pub fn skip_entries(mut self, entries: LogEntries) -> Self {
-        self.application.skipped_entries.push(entries);
+        self.application.settings.skipped_entries.push(entries);
         self
     }
 }
@@ -149,7 +139,8 @@ impl Builder {
     /// container with a published port. `0.0.0.0:9000` binds all interfaces. Default: the cluster address. Startup
     /// fails if the address is invalid.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.application.listen = Some(address.into());
+        let parsed = address.into().parse().map_err(|e| format!("invalid listen address: {e}"));
+        self.application.settings.listen = self.keep_error("listen", parsed);
         self
     }
 
@@ -158,7 +149,8 @@ impl Builder {
     /// ([`CoreApiServer::pre_init`](crate::CoreApiServer::pre_init)). Startup fails if the address is invalid or
     /// overlaps with a server's.
     pub fn pre_init_listen(mut self, address: impl Into<String>) -> Self {
-        self.application.pre_init_listen = Some(address.into());
+        let parsed = address.into().parse().map_err(|e| format!("invalid pre-init address: {e}"));
+        self.application.settings.pre_init_listen = self.keep_error("pre_init_listen", parsed);
         self
     }
 
@@ -248,7 +240,7 @@ impl Builder {
     /// A second signal, other than PWR, makes the process exit immediately. Startup fails if a signal cannot be
     /// handled, such as KILL.
     pub fn stop_signals(mut self, signals: impl IntoIterator<Item = SignalKind>) -> Self {
-        self.application.stop_signals = Some(signals.into_iter().collect());
+        self.application.settings.stop_signals = Some(signals.into_iter().collect());
         self
     }
 
@@ -282,7 +274,7 @@ impl Builder {
     /// timeouts allow for this time. A client without its own timeout waits ten minutes for a bootstrap, join, removal
     /// or configuration change.
     pub fn hook_timeout(mut self, timeout: Duration) -> Self {
-        self.application.settings.hook_timeout = timeout.min(HOOK_TIMEOUT_MAX);
+        self.application.settings.hook_timeout = timeout;
         self
     }
 
@@ -290,7 +282,7 @@ impl Builder {
     /// `Duration::MAX` disables it. Default: the [timeout of all hooks](Builder::hook_timeout), not counting the time
     /// for which `on_start` blocks its thread.
     pub fn on_start_timeout(mut self, timeout: Duration) -> Self {
-        self.application.settings.on_start_timeout = Some(timeout.min(HOOK_TIMEOUT_MAX));
+        self.application.settings.on_start_timeout = Some(timeout);
         self
     }
 }
@@ -321,6 +313,13 @@ impl Builder {
         self.application.root = add(self.application.root);
         self
     }
+
+    /// Returns the value that a method has parsed, or keeps its error for startup. The method's last call counts.
+    fn keep_error<T>(&mut self, method: &'static str, parsed: Result<T, String>) -> Option<T> {
+        let errors = &mut self.application.settings.parse_errors;
+        errors.remove(method);
+        parsed.map_err(|error| errors.insert(method, error)).ok()
+    }
 }
 
 /// # Testing
@@ -336,7 +335,7 @@ impl Builder {
     /// For tests: lengthens the 500 ms after which an unresponsive member counts as down. The leader skips the hooks of
     /// such a member, so a test of exact hook calls needs more time on a busy machine. Elections are not affected.
     pub fn extra_response_time(mut self, extra: Duration) -> Self {
-        self.application.settings.extra_response_time = extra.min(HOOK_TIMEOUT_MAX);
+        self.application.settings.extra_response_time = extra;
         self
     }
 
@@ -352,22 +351,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_wrong_list_is_rejected_before_anything_is_opened() {
+    async fn a_wrong_list_or_setting_is_rejected_before_anything_is_opened() {
         let dir = tempfile::tempdir().unwrap();
         let builder = || Daemon::builder(dir.path()).schema(["CREATE TABLE a (x)"]).api_extensions(["a"]);
-        for (twice, named) in [
+        for (builder, named) in [
             (builder().schema(["CREATE TABLE b (x)"]), "Builder::schema was called twice"),
             (builder().api_extensions(["b"]), "Builder::api_extensions was called twice"),
             (
                 builder().serves_schema_since(2),
                 "Builder::serves_schema_since(2) names more than the 1 schema migrations",
             ),
+            (builder().listen("a:1").health_listen("127.0.0.1:1"), "invalid listen address: address \"a:1\""),
+            (builder().listen("a:1").listen("127.0.0.1:0"), "--listen (Builder::listen) needs a fixed port"),
+            (builder().health_listen("9000"), "invalid address for health checks"),
+            (builder().health_listen("127.0.0.1:0"), "(Builder::health_listen) needs a fixed port"),
+            (builder().proxy_protocol_from("lb.example").proxy_protocol_from("::1"), "\"lb.example\" is neither"),
+            (builder().voters(2), "there cannot be 2 voters"),
+            (builder().operation_records_max(0), "--operation-record-count"),
             (builder().memory_budget(256), "(Builder::memory_budget) is 256 bytes"),
             (builder().temp_file_limit(0), "set at least 1MiB"),
             (builder().wal_limit((8 << 20) - 1), "--wal-limit"),
             (builder().module(Module::new("m").serves_schema_since(1)), "0 schema migrations of the module m"),
         ] {
-            let rejected = twice.start().await.map(|_| ()).unwrap_err().to_string();
+            let rejected = builder.start().await.map(|_| ()).unwrap_err().to_string();
             assert!(rejected.contains(named), "{rejected}");
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

@@ -1,4 +1,4 @@
-//! Typed daemon configuration: the application's settings and the contents of `daemon.yaml`.
+//! Typed daemon configuration: the settings and the contents of `daemon.yaml`.
 
 mod backup_schedule;
 mod budget_sizes;
@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use microcluster_client::{Address, DaemonConfig, HostAddress, Name, Secret, ServerConfig};
-use microcluster_db::WriteTimeouts;
+use microcluster_db::{LogEntries, WriteTimeouts};
 use serde::{Deserialize, Serialize};
+use tokio::signal::unix::SignalKind;
 
 use crate::yaml;
 
@@ -39,14 +41,14 @@ pub(crate) struct RoleCounts {
 
 /// The role counts that the flags of a daemon set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RoleFlags {
+pub struct RoleFlags {
     pub voters: Option<usize>,
     pub stand_bys: Option<usize>,
 }
 
 impl RoleFlags {
     /// The counts, with the defaults for those that no flag sets.
-    pub fn counts(self) -> RoleCounts {
+    pub(crate) fn counts(self) -> RoleCounts {
         let usual = RoleCounts::default();
         RoleCounts { voters: self.voters.unwrap_or(usual.voters), stand_bys: self.stand_bys.unwrap_or(usual.stand_bys) }
     }
@@ -54,14 +56,14 @@ impl RoleFlags {
 
 /// How a daemon becomes a member without `microctl init`. A member ignores all of it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Unattended {
+pub struct Unattended {
     /// The file with a ticket, and the port of the cluster address.
     pub register: Option<(PathBuf, u16)>,
     /// The file that describes a new cluster.
     pub bootstrap: Option<PathBuf>,
-    /// The cluster address of a daemon that bootstraps or joins during its first start; the start parses it.
-    pub address: Option<String>,
-    /// The name of that daemon, if it is not the host name.
+    /// The cluster address of a daemon that bootstraps or joins during its first start.
+    pub address: Option<HostAddress>,
+    /// The name of that daemon, if it is not the host name. A member ignores it, even if it is invalid.
     pub name: Option<String>,
     /// With a token, that daemon joins.
     pub join_token: Option<Secret>,
@@ -69,101 +71,140 @@ pub(crate) struct Unattended {
 
 impl Unattended {
     /// Whether there is a join token, and it is not empty.
-    pub fn has_join_token(&self) -> bool {
+    pub(crate) fn has_join_token(&self) -> bool {
         self.join_token.as_ref().is_some_and(|token| !token.expose().trim().is_empty())
     }
 
     /// Whether the daemon may bootstrap a cluster without an operator.
-    pub fn may_bootstrap(&self) -> bool {
+    pub(crate) fn may_bootstrap(&self) -> bool {
         self.bootstrap.is_some() || self.address.is_some()
     }
 }
 
-/// What the application and the operator set, fixed while the daemon runs. [`Settings::new`] has the usual values;
-/// `Default` only supplies the empty ones.
+/// The settings of a daemon. The builder's methods fill them, and the operator's flags then overwrite the public
+/// fields. Startup validates the result in `daemon/settings_check.rs`, and it is fixed from then on.
+///
+/// `Settings::new` has the defaults; `Default` only supplies the empty values.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Settings {
-    pub state_dir: PathBuf,
-    /// Version of the application.
-    pub version: String,
+pub struct Settings {
+    /// How often the leader checks the members.
     pub heartbeat_interval: Duration,
-    pub verify_interval: Duration,
     /// Role counts for a cluster that this daemon bootstraps, or that does not have this setting yet.
     pub role_flags: RoleFlags,
-    /// Whether a cluster that this daemon bootstraps has the built-in CA in its full mode.
-    pub has_built_in_ca: bool,
+    /// A voter does not pass its vote on when it stops.
+    pub keeps_vote: bool,
+    /// The log entries whose failing writes a sole member drops at startup.
+    pub skipped_entries: Vec<LogEntries>,
+    /// How the daemon becomes a member without `microctl init`.
+    pub unattended: Unattended,
     /// Where this daemon listens as a member. `None`: at its cluster address.
     pub listen: Option<Address>,
-    /// The IP addresses and CIDR ranges that may send a PROXY protocol header.
-    pub proxies: Vec<String>,
-    pub unattended: Unattended,
+    /// The address that is open until bootstrap or join.
+    pub pre_init_listen: Option<Address>,
+    /// Where `/livez` and `/readyz` are served over plain HTTP.
+    pub health_listen: Option<Address>,
     /// Group that may use the control socket, by name or number.
     pub socket_group: Option<String>,
-    pub pre_init_listen: Option<Address>,
-    /// How many schema updates the application has.
-    pub schema_external_version: u64,
-    pub api_extensions: Vec<String>,
-    pub serves_since: ServesSince,
-    /// The additional servers with their default addresses; `None` for servers that are closed by default. An operator
-    /// can set others while the daemon runs.
-    pub servers: BTreeMap<Name, Option<Address>>,
     /// Servers without TLS may listen beyond loopback.
     pub allow_plain_http: bool,
+    /// The CORS origins that the operator allows, as (server, origin). The server may be a module's.
+    pub server_origins: Vec<(String, String)>,
+    /// How long a member that is asked to stop keeps serving first.
+    pub shutdown_delay: Duration,
+    /// The file of the audit log.
+    pub audit_log: Option<PathBuf>,
     /// Requests to the application and of SQL that are handled at the same time.
     pub requests_max: usize,
+    /// The limits of memory, temporary files and the write-ahead log.
     pub budgets: BudgetSizes,
+    /// The limits of each caller's recorded operations.
     pub operation_limits: OperationLimits,
     /// How long a request to the application may take until its response begins, unless its action has a timeout.
     pub request_timeout: Option<Duration>,
-    /// How long a stopping daemon lets requests continue.
-    pub drain_timeout: Duration,
-    /// How long a member that is asked to stop keeps serving first.
-    pub shutdown_delay: Duration,
-    /// A voter does not pass its vote on when it stops.
-    pub keeps_vote: bool,
-    /// Clients keep their connections while this member is not ready.
-    pub keeps_clients_while_unready: bool,
-    /// How long a hook of the application may take.
-    pub hook_timeout: Duration,
-    /// How long `on_start` may take, if that differs.
-    pub on_start_timeout: Option<Duration>,
-    /// A change of this member's configuration runs the hook on the other members too.
-    pub broadcasts_config: bool,
-    /// How long an admitted joiner may take to ask for its confirmation.
-    pub pending_timeout: Duration,
-    /// Added to the time after which an unresponsive member counts as down. Only tests set it.
-    pub extra_response_time: Duration,
-    /// The version number of the SQLite that applies statements.
-    pub sqlite: u64,
-    /// How many schema updates each module has; `None` for a module that the application has given up.
-    pub modules: BTreeMap<String, Option<u64>>,
+    /// The timeouts of the writes that start on this member.
+    pub write_timeouts: WriteTimeouts,
     /// The backups that this member makes by itself.
     pub backups: Option<BackupSchedule>,
-    /// Whether the application has configured an S3 bucket.
-    pub ships_log: bool,
-    /// Whether a bootstrap restores its file before `post_bootstrap`, if the application has chosen an order.
-    pub restores_before_hook: Option<bool>,
-    /// Whether a removed member runs `on_stop` and `on_start`.
-    pub restart_hooks: bool,
-    /// The default failure domain, used if the bootstrap or join names none.
-    pub failure_domain: u64,
-    /// Whether the daemon reports to systemd for the whole process.
-    pub notifies_systemd: bool,
-    pub write_timeouts: WriteTimeouts,
-    /// This member's values of the application's settings that must be equal on all members.
-    pub uniform: BTreeMap<String, String>,
-    /// Why settings were rejected. See `Builder::reject_setting`.
+    /// The errors of the builder methods that could not parse their string, by the method's name. Each fails startup,
+    /// so whoever replaces such a value removes its entry.
+    pub parse_errors: BTreeMap<&'static str, String>,
+    /// Why settings were rejected, each with its cause and the next step. A daemon without a cluster fails to start. A
+    /// member starts with a safe behaviour in their place, because its package may have restarted it unattended, and
+    /// fails `status --check`.
     pub rejected: Vec<String>,
+
+    pub(crate) state_dir: PathBuf,
+    /// Version of the application.
+    pub(crate) version: String,
+    pub(crate) verify_interval: Duration,
+    /// Whether a cluster that this daemon bootstraps has the built-in CA in its full mode.
+    pub(crate) has_built_in_ca: bool,
+    /// The networks that may send a PROXY protocol header.
+    pub(crate) proxies: Vec<IpNet>,
+    /// How many schema updates the application has.
+    pub(crate) schema_external_version: u64,
+    pub(crate) api_extensions: Vec<String>,
+    pub(crate) serves_since: ServesSince,
+    /// The additional servers with their default addresses; `None` for servers that are closed by default. An operator
+    /// can set others while the daemon runs.
+    pub(crate) servers: BTreeMap<Name, Option<Address>>,
+    /// How long a stopping daemon lets requests continue.
+    pub(crate) drain_timeout: Duration,
+    /// The signals that stop the daemon, if not the default ones.
+    pub(crate) stop_signals: Option<Vec<SignalKind>>,
+    /// Clients keep their connections while this member is not ready.
+    pub(crate) keeps_clients_while_unready: bool,
+    /// How long a hook of the application may take.
+    pub(crate) hook_timeout: Duration,
+    /// How long `on_start` may take, if that differs.
+    pub(crate) on_start_timeout: Option<Duration>,
+    /// A change of this member's configuration runs the hook on the other members too.
+    pub(crate) broadcasts_config: bool,
+    /// How long an admitted joiner may take to ask for its confirmation.
+    pub(crate) pending_timeout: Duration,
+    /// Added to the time after which an unresponsive member counts as down. Only tests set it.
+    pub(crate) extra_response_time: Duration,
+    /// The version number of the SQLite that applies statements.
+    pub(crate) sqlite: u64,
+    /// How many schema updates each module has; `None` for a module that the application has given up.
+    pub(crate) modules: BTreeMap<String, Option<u64>>,
+    /// Whether the application has configured an S3 bucket.
+    pub(crate) ships_log: bool,
+    /// Whether a bootstrap restores its file before `post_bootstrap`, if the application has chosen an order.
+    pub(crate) restores_before_hook: Option<bool>,
+    /// Whether a removed member runs `on_stop` and `on_start`.
+    pub(crate) restart_hooks: bool,
+    /// The default failure domain, used if the bootstrap or join names none.
+    pub(crate) failure_domain: u64,
+    /// Whether the daemon reports to systemd for the whole process.
+    pub(crate) notifies_systemd: bool,
+    /// This member's values of the application's settings that must be equal on all members.
+    pub(crate) uniform: BTreeMap<String, String>,
 }
 
 impl Settings {
+    pub(crate) fn new(state_dir: PathBuf) -> Self {
+        Settings {
+            state_dir,
+            version: env!("CARGO_PKG_VERSION").into(),
+            heartbeat_interval: Duration::from_secs(10),
+            verify_interval: Duration::from_hours(24),
+            requests_max: 4096,
+            drain_timeout: Duration::from_secs(5),
+            hook_timeout: Duration::from_mins(1),
+            pending_timeout: Duration::from_mins(1),
+            sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
+            ..Settings::default()
+        }
+    }
+
     /// Where a member with this cluster address listens. The other members always connect to the cluster address.
-    pub fn listens_on(&self, cluster: Address) -> Address {
+    pub(crate) fn listens_on(&self, cluster: Address) -> Address {
         self.listen.unwrap_or(cluster)
     }
 
     /// All API extensions: the daemon's own and the application's.
-    pub fn extensions(&self) -> Vec<String> {
+    pub(crate) fn extensions(&self) -> Vec<String> {
         let internal = EXTENSIONS_INTERNAL.iter().map(ToString::to_string);
         internal.chain(self.api_extensions.iter().cloned()).collect()
     }
@@ -203,25 +244,6 @@ impl Default for RoleCounts {
     /// Three voters survive the loss of one; stand-bys have the log and replace a voter immediately.
     fn default() -> Self {
         RoleCounts { voters: 3, stand_bys: 3 }
-    }
-}
-
-impl Settings {
-    pub fn new(state_dir: PathBuf) -> Self {
-        Settings {
-            state_dir,
-            version: env!("CARGO_PKG_VERSION").into(),
-            heartbeat_interval: Duration::from_secs(10),
-            verify_interval: Duration::from_hours(24),
-            requests_max: 4096,
-            drain_timeout: Duration::from_secs(5),
-            hook_timeout: Duration::from_mins(1),
-            has_built_in_ca: false,
-            pending_timeout: Duration::from_mins(1),
-            extra_response_time: Duration::ZERO,
-            sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
-            ..Settings::default()
-        }
     }
 }
 

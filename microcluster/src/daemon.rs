@@ -19,6 +19,7 @@ mod reset;
 pub(crate) mod routes;
 pub(crate) mod second_cluster_guard;
 mod servers;
+mod settings_check;
 mod shutdown;
 mod shutdown_delay;
 mod signals;
@@ -172,7 +173,7 @@ async fn migration_failure(state: &State) -> String {
 
 async fn run_until_ended(application: Application) -> Result<(), RunError> {
     let failed = |source| StartError::File { action: "wait for", path: "signals".into(), source };
-    let stop_signals = application.stop_signals.clone().unwrap_or_else(signals::default_stop_signals);
+    let stop_signals = application.settings.stop_signals.clone().unwrap_or_else(signals::default_stop_signals);
     let mut signals = Signals::new(&stop_signals).map_err(failed)?;
     let _second = SecondSignal::new(&stop_signals).map_err(failed)?;
     let interrupt = CancellationToken::new();

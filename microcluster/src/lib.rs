@@ -177,6 +177,9 @@ pub use api::WatchDeadline;
 pub use api::forwarding::read_forwarding::{MovableRead, Served};
 #[doc(hidden)]
 #[cfg(feature = "internal")]
+pub use config::{Settings, Unattended};
+#[doc(hidden)]
+#[cfg(feature = "internal")]
 pub use membership::routes::NO_RECOVERY;
 #[doc(hidden)]
 #[cfg(feature = "internal")]

@@ -206,7 +206,7 @@ impl Module {
         self.part(Arc::new(cleanup)).take_parts::<UserCleanup>(|_| Ok(()))
     }
 
-    /// Like `Builder::reject_setting`.
+    /// Rejects a setting without causing an outage. See `Settings::rejected`.
     #[doc(hidden)]
     pub fn reject_setting(mut self, reason: impl Into<String>) -> Module {
         self.rejected_settings.push(reason.into());

@@ -83,7 +83,7 @@ impl Application {
         }
         let query = |(sql, starts_empty)| AccessQuery { sql, kind: kind.clone(), starts_empty };
         self.access_queries.extend(access_queries.into_iter().map(query));
-        self.root.rejected_settings.extend(module.rejected_settings);
+        self.settings.rejected.extend(module.rejected_settings);
         self.root.servers.extend(module.servers);
         self.root.feeds.extend(module.feeds);
         self.root.histories.append(module.histories);

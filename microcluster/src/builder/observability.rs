@@ -1,10 +1,11 @@
 //! Builder methods for observability and request limits.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use ipnet::IpNet;
 
 use super::Builder;
 use crate::components::{CpuProfiler, LogLevels};
@@ -86,7 +87,8 @@ impl Builder {
     /// open for the daemon's whole lifetime and need not be a loopback address. Startup fails if the address is
     /// invalid.
     pub fn health_listen(mut self, address: impl Into<String>) -> Self {
-        self.application.health_listen = Some(address.into());
+        let parsed = address.into().parse().map_err(|e| format!("invalid address for health checks: {e}"));
+        self.application.settings.health_listen = self.keep_error("health_listen", parsed);
         self
     }
 
@@ -94,7 +96,7 @@ impl Builder {
     /// a JSON line to this file with the time, caller, request and outcome. The file is rotated at 16 MiB, and four old
     /// files are kept. Default: no audit log.
     pub fn audit_log(mut self, path: impl Into<PathBuf>) -> Self {
-        self.application.audit_log = Some(path.into());
+        self.application.settings.audit_log = Some(path.into());
         self
     }
 
@@ -104,7 +106,13 @@ impl Builder {
     ///
     /// The [health listener](Self::health_listen) accepts the header too.
     pub fn proxy_protocol_from(mut self, proxy: impl Into<String>) -> Self {
-        self.application.settings.proxies.push(proxy.into());
+        let (settings, proxy) = (&mut self.application.settings, proxy.into());
+        if let Ok(network) = proxy.parse::<IpNet>().or_else(|_| proxy.parse::<IpAddr>().map(IpNet::from)) {
+            settings.proxies.push(network);
+        } else {
+            let error = format!("the proxy {proxy:?} is neither an IP address nor a range such as 10.0.0.0/24");
+            settings.parse_errors.insert("proxy_protocol_from", error);
+        }
         self
     }
 
@@ -140,20 +148,12 @@ impl Builder {
         self
     }
 
-    /// Rejects a setting without causing an outage. A daemon without a cluster fails to start. A member starts, because
-    /// its package may have restarted it unattended, and fails `status --check`. The caller chooses the safe behaviour
-    /// in place of the setting. `reason` has the cause and the next step.
-    #[doc(hidden)]
-    pub fn reject_setting(self, reason: impl Into<String>) -> Self {
-        self.with_root(|root| root.reject_setting(reason))
-    }
-
     /// Limits the number of concurrent application and SQL requests. Default: 4,096. The daemon rejects further
     /// requests with 429 and `Retry-After`. One client cannot take all of them. Streams and WebSockets count only until
     /// their response starts.
     #[doc(alias = "concurrency_limit")]
     pub fn requests_max(mut self, count: usize) -> Self {
-        self.application.settings.requests_max = count.clamp(1, Semaphore::MAX_PERMITS);
+        self.application.settings.requests_max = count;
         self
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use microcluster_client::Secret;
+use microcluster_client::{HostAddress, Secret};
 
 use super::Builder;
 
@@ -28,7 +28,10 @@ impl Builder {
     /// lost its state directory.
     #[doc(alias("standalone", "single_node"))]
     pub fn auto_init(mut self, address: impl Into<String>) -> Self {
-        self.application.settings.unattended.address = Some(address.into());
+        let address = address.into();
+        let parsed =
+            HostAddress::cluster(&address).map_err(|e| format!("{address:?} cannot be the cluster address: {e}"));
+        self.application.settings.unattended.address = self.keep_error("auto_init", parsed);
         self
     }
 

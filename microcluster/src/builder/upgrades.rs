@@ -32,8 +32,9 @@ impl Builder {
     ///
     /// An upgraded member serves only if every module with pending migrations allows it too. If a function migration
     /// changes the columns of a table with a feed, members briefly respond with 503 while they recreate its triggers.
-    pub fn serves_schema_since(self, version: u64) -> Self {
-        self.with_root(|root| root.serves_schema_since(version))
+    pub fn serves_schema_since(mut self, version: u64) -> Self {
+        self.application.settings.serves_since.schema = Some(version);
+        self
     }
 
     /// Declares that the application's statements store the same rows with every SQLite version from the given one up

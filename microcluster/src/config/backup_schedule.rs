@@ -1,9 +1,8 @@
 //! The intervals and the retention of automatic backups, with their defaults and ranges.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
-
-const DAILY: Duration = Duration::from_hours(24);
 
 /// The schedule and retention of automatic backups.
 ///
@@ -28,6 +27,13 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
+    /// The interval if the operator names only a place for the backups.
+    #[doc(hidden)]
+    pub const DAILY: Duration = Duration::from_hours(24);
+    /// The range of [`BackupSchedule::log_every`].
+    #[doc(hidden)]
+    pub const LOG_INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(1);
+
     /// Takes a backup once per interval, which must be at least one second. Restarting the daemon does not change when
     /// the next backup is due.
     ///
@@ -35,7 +41,7 @@ impl BackupSchedule {
     /// fails `status --check`.
     pub fn every(interval: Duration) -> Self {
         let was_zero = interval.is_zero();
-        let interval = if was_zero { DAILY } else { interval.max(Duration::from_secs(1)) };
+        let interval = if was_zero { Self::DAILY } else { interval.max(Duration::from_secs(1)) };
         BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5), was_zero }
     }
 
@@ -68,7 +74,7 @@ impl BackupSchedule {
     /// an hour. If all members are lost, you lose up to this interval of writes (the RPO).
     #[doc(alias = "rpo")]
     pub fn log_every(mut self, interval: Duration) -> Self {
-        self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_hours(1));
+        self.log_interval = interval.clamp(*Self::LOG_INTERVALS.start(), *Self::LOG_INTERVALS.end());
         self
     }
 }
@@ -81,7 +87,7 @@ mod tests {
     #[tokio::test]
     async fn an_interval_of_zero_is_rejected_and_deletes_no_backups() {
         let schedule = BackupSchedule::every(Duration::ZERO);
-        assert_eq!(schedule.interval, DAILY);
+        assert_eq!(schedule.interval, BackupSchedule::DAILY);
         let dir = tempfile::tempdir().unwrap();
         let Err(error) = Daemon::builder(dir.path()).backups(schedule).start().await else { panic!("it started") };
         assert!(error.to_string().contains("the backup interval is 0"), "{error}");

@@ -5,7 +5,7 @@ use microcluster_db::internal::support::memory_budget::MemoryBudget;
 
 /// In bytes; `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BudgetSizes {
+pub struct BudgetSizes {
     pub memory: Option<u64>,
     pub temp_files: Option<u64>,
     pub wal: Option<u64>,
@@ -13,7 +13,7 @@ pub(crate) struct BudgetSizes {
 
 impl BudgetSizes {
     /// The budgets with these sizes, and the defaults for the others.
-    pub fn budgets(self) -> Budgets {
+    pub(crate) fn budgets(self) -> Budgets {
         let default = Budgets::default();
         let memory = self.memory.map(|bytes| MemoryBudget::new(usize::try_from(bytes).unwrap_or(usize::MAX)));
         Budgets {
@@ -23,7 +23,7 @@ impl BudgetSizes {
         }
     }
 
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         for (setting, size, least_mib) in [
             ("--memory-budget (Builder::memory_budget)", self.memory, 32),
             ("--temp-file-limit (Builder::temp_file_limit)", self.temp_files, 1),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OperationLimits {
+pub struct OperationLimits {
     pub records: u64,
     pub bytes: u64,
     pub retention: Duration,
@@ -11,10 +11,10 @@ pub(crate) struct OperationLimits {
 
 impl OperationLimits {
     /// The size limit of a stored response, with its headers. A request reserves this much until it has responded.
-    pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
+    pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
     const BYTES_MIN: u64 = 2 * Self::RESPONSE_BYTES_MAX as u64;
 
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.records == 0 || self.bytes < Self::BYTES_MIN {
             return Err(format!(
                 "operation_records_max (--operation-record-count) must be at least 1, and operation_bytes_max \

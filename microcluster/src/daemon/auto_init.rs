@@ -8,7 +8,6 @@ use super::member_loop::Inbox;
 use super::second_cluster_guard::{note_member, was_member};
 use super::turn::{Change, Turn};
 use super::{CoreShared, StartError};
-use crate::config::Unattended;
 use crate::error::Chain;
 use crate::membership::join::token_encoding::JoinToken;
 use crate::membership::local::dns::Advertised;
@@ -17,28 +16,11 @@ use crate::state::{InitError, InitRequest, machine_name};
 const EMPTY_TOKEN: &str = "the join token is empty; to join a cluster, create one with `microctl tokens add NAME` on a \
                            member; to bootstrap a new cluster, pass no token at all, as by unsetting its variable";
 
-/// Returns the cluster address if the daemon initialises itself. Rejects contradictory settings.
-pub(super) fn cluster_address(unattended: &Unattended) -> Result<Option<HostAddress>, StartError> {
-    let wrong = |reason: &str| StartError::Description { reason: reason.to_owned() };
-    let Unattended { address, name, register, bootstrap, .. } = unattended;
-    let Some(address) = address else {
-        if name.is_some() || unattended.has_join_token() {
-            return Err(wrong("Builder::member_name and Builder::join_token need Builder::auto_init"));
-        }
-        return Ok(None);
-    };
-    if register.is_some() || bootstrap.is_some() {
-        return Err(wrong("Builder::auto_init cannot be combined with a bootstrap file or a ticket"));
-    }
-    let parsed = HostAddress::cluster(address);
-    parsed.map(Some).map_err(|e| wrong(&format!("{address:?} cannot be the cluster address: {e}")))
-}
-
 impl CoreShared {
     /// The request with which the daemon bootstraps or joins now, if the application asks for that.
     pub(super) async fn auto_init_request(&self) -> Result<Option<InitRequest>, StartError> {
         let unattended = &self.state.settings().unattended;
-        let Some(address) = cluster_address(unattended)? else { return Ok(None) };
+        let Some(address) = &unattended.address else { return Ok(None) };
         if !unattended.has_join_token() && was_member(&self.state).await? {
             tracing::warn!(
                 "this daemon was a member before, so it does not bootstrap another cluster; start it with a join \
@@ -53,7 +35,7 @@ impl CoreShared {
         let name = name.parse::<Name>().map_err(|e| StartError::Description {
             reason: format!("{name:?} cannot be the member's name: {e}; set another with Builder::member_name"),
         })?;
-        let request = self.request_as(name.clone(), &address).await;
+        let request = self.request_as(name.clone(), address).await;
         request.map(Some).map_err(|error| self.cannot_initialise(&name, &error))
     }
 
@@ -106,7 +88,7 @@ impl CoreShared {
 
     /// Records that the daemon has a cluster, and warns if the configured address is not the member's.
     pub(super) async fn note_auto_init(&self) -> Result<(), StartError> {
-        let Some(configured) = cluster_address(&self.state.settings().unattended)? else { return Ok(()) };
+        let Some(configured) = &self.state.settings().unattended.address else { return Ok(()) };
         if let Some(address) = self.state.address()
             && configured.address().is_some_and(|configured| configured != address)
         {

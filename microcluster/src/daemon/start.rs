@@ -1,6 +1,5 @@
 //! Starts the daemon. Validates its configuration, opens its listeners, and starts the member if there is one.
 
-use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
 use super::turn::{Change, CorruptMember, Turn};
 use super::unusable_files::with_remedy;
-use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check};
+use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, dns_refresh, identity_check, settings_check};
 use crate::api::extension::{self, Described};
 use crate::api::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::api::{Api, ListenerKind};
@@ -88,26 +87,25 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, Inbox),
         );
     }
     db::check_hooks().map_err(StartError::invalid)?;
-    auto_init::cluster_address(&application.settings.unattended)?;
+    settings_check::validate(&mut application.settings)?;
     application.validate().map_err(StartError::invalid)?;
-    let (settings, root) = (application.settings.clone(), &application.root);
+    let issuer_mistakes = application.issuer_mistakes();
+    let Application { settings, root, .. } = &mut application;
     let (mut checks, mut pem_files) = (root.checks.clone(), root.pem_files.clone());
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
     let supervisor = Supervisor::default();
     let (runtimes, threads) = Runtimes::start(&supervisor).map_err(no_threads)?;
-    let proxies = Arc::new(Proxies::parse(&settings.proxies).map_err(StartError::invalid)?);
+    let proxies = Arc::new(Proxies::new(settings.proxies.clone()));
     let previous_cluster = Arc::new(PreviousCluster::default());
     checks.extend(settings.unattended.may_bootstrap().then(|| previous_cluster.clone().check()));
     let readiness = Health::new(checks).map_err(StartError::invalid)?;
-    let described = extension::check(&root.servers, application.pre_init_listen.as_deref());
-    let described = described.map_err(StartError::invalid)?;
-    let mut settings = complete_settings(settings, &described, application.listen.as_deref())?;
-    let health = application.health_listen.as_ref().map(|text| parse_listen(text, "for health checks")).transpose()?;
+    let described = extension::check(&root.servers, settings.pre_init_listen).map_err(StartError::invalid)?;
+    add_servers(settings, &described)?;
     let fallbacks =
         described.additional.iter().filter(|server| server.pre_init && !server.dedicated && !server.without_tls);
     let pre_init_listeners: Vec<Address> =
-        fallbacks.filter_map(|server| server.address).chain(described.pre_init).collect();
-    let dir = lock_state_dir(&settings).await.map_err(with_remedy)?;
+        fallbacks.filter_map(|server| server.address).chain(settings.pre_init_listen).collect();
+    let dir = lock_state_dir(settings).await.map_err(with_remedy)?;
     let named_pairs = described.additional.iter().flat_map(|server| &server.named);
     pem_files.extend(named_pairs.map(|pair| pair.certificate.clone()));
     let checked = dir.clone();
@@ -116,28 +114,29 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, Inbox),
         .extend(blocking("PEM files", move || crate::certificates::pem_files::rejections(&checked, pem_files)).await?);
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
-    settings.rejected.extend(application.issuer_mistakes());
+    settings.rejected.extend(issuer_mistakes);
     settings.rejected.extend(malloc_arenas::rejection());
     let loaded = dir.clone();
     settings.rejected.extend(blocking("daemon.yaml", move || super::crash_recovery::config_mistake(&loaded)).await?);
-    check_rejected(&settings, &stored)?;
-    if matches!(stored, Stored::Member(_)) && !application.skipped_entries.is_empty() {
-        let (dir, entries) = (dir.clone(), application.skipped_entries.clone());
+    check_rejected(settings, &stored)?;
+    if matches!(stored, Stored::Member(_)) && !settings.skipped_entries.is_empty() {
+        let (dir, entries) = (dir.clone(), settings.skipped_entries.clone());
         let path = dir.database();
         let skipped = blocking("skipped entries", move || recovery::skip_at_start(&dir, &entries)).await?;
         skipped.map_err(|error| StartError::Content { path, reason: Chain(&error).to_string() })?;
     }
-    let group = socket_group_id(&settings)?;
+    let group = socket_group_id(settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (failure, failed) = oneshot::channel();
     let components = Components::new(&application, &described, supervisor, runtimes, proxies.clone(), readiness);
     let Described { core: routes, roots, additional, .. } = described;
-    let audit = application.audit_log.map(open_audit_log).transpose()?;
+    let settings = application.settings;
+    let audit = settings.audit_log.clone().map(open_audit_log).transpose()?;
     let state = State::new(settings, components, roots, dir, CertificateCell::new(server), commands_in, audit);
     let loading = state.clone();
     blocking("servers.yaml", move || loading.server_addresses().load()).await?.map_err(|e| with_remedy(e.into()))?;
     state.load_rebuild_count().await;
-    let health = match health.map(|address| address.socket_addr()) {
+    let health = match state.settings().health_listen.map(|address| address.socket_addr()) {
         Some(address) => Some(listener::bind(address).await.map_err(|source| StartError::Listen { address, source })?),
         None => None,
     };
@@ -179,37 +178,16 @@ fn open_audit_log(path: PathBuf) -> Result<AuditLog, StartError> {
     AuditLog::open(&path).map_err(|source| StartError::File { action: "open the audit log", path, source })
 }
 
-/// Adds the parsed addresses and the servers to the settings, and checks the number of voters.
-fn complete_settings(
-    mut settings: Settings,
-    described: &Described,
-    listen: Option<&str>,
-) -> Result<Settings, StartError> {
-    settings.pre_init_listen = described.pre_init;
-    settings.listen = listen.map(|text| parse_listen(text, "as a member")).transpose()?;
+/// Adds the servers' addresses and mistakes to the settings.
+fn add_servers(settings: &mut Settings, described: &Described) -> Result<(), StartError> {
     settings.servers = described.additional.iter().map(|server| (server.name.clone(), server.address)).collect();
     // A rejected setting may be the permission for plain HTTP. A member then starts, and leaves that server closed.
     for server in described.additional.iter().filter(|_| settings.rejected.is_empty()) {
-        let checked = server.address.map_or(Ok(()), |address| check_plain_http(server, address, &settings));
+        let checked = server.address.map_or(Ok(()), |address| check_plain_http(server, address, settings));
         checked.map_err(StartError::invalid)?;
     }
     settings.rejected.extend(described.rejected.iter().cloned());
-    let voters = settings.role_flags.counts().voters;
-    if voters.is_multiple_of(2) {
-        return Err(StartError::Voters { voters });
-    }
-    Ok(settings)
-}
-
-/// Parses an address that the daemon is to listen on.
-fn parse_listen(text: &str, purpose: &str) -> Result<Address, StartError> {
-    let unusable =
-        |reason: &dyn Display| StartError::invalid(format!("it cannot listen on {text:?} {purpose}: {reason}"));
-    let address = text.parse::<Address>().map_err(|e| unusable(&e))?;
-    if address.port() == 0 {
-        return Err(unusable(&"the other members need a fixed port, not port 0"));
-    }
-    Ok(address)
+    Ok(())
 }
 
 fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {

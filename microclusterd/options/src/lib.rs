@@ -32,7 +32,7 @@ pub use environment::parse;
 use exit::CountedRuntime;
 use log::{Log, LogFile, Queue};
 use switch::{CHOICE, Choice};
-use value_parsers::{heartbeat, log_interval, positive, server_origin, voters};
+use value_parsers::{log_interval, positive, server_origin, voters};
 
 // Each flag names its heading, because `next_help_heading` would also apply to an application's later flags.
 const CLUSTER: &str = "Cluster";
@@ -50,7 +50,7 @@ const BACKUPS: &str = "Backups";
 pub struct Options {
     /// How often the leader checks the other members; does not affect the failover time [default: 10s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_HEARTBEAT")]
-    #[arg(value_parser = heartbeat, help_heading = CLUSTER, hide_short_help = true)]
+    #[arg(value_parser = positive, help_heading = CLUSTER, hide_short_help = true)]
     heartbeat: Option<Duration>,
     /// Number of voters in a new cluster; must be odd [default: 3]
     ///
@@ -252,10 +252,10 @@ impl Options {
         let run = || {
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
             let runtime = CountedRuntime::start(workers).context("cannot start the asynchronous runtime")?;
-            let builder = Daemon::builder(state_dir).log_levels(move |change| levels(change));
+            let mut builder = Daemon::builder(state_dir).log_levels(move |change| levels(change));
+            builder.settings_mut().rejected.extend(environment::rejected().chain(switch::rejected()));
             #[cfg(feature = "profiler")]
             let builder = builder.cpu_profiler(profiler::sample);
-            let builder = environment::rejected().chain(switch::rejected()).fold(builder, Builder::reject_setting);
             let builder = builder.measure(move |_, metrics| {
                 measure_log(&lines, &metrics);
                 std::future::ready(Ok(()))

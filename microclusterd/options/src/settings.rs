@@ -1,45 +1,53 @@
 //! Applies the flags that the operator has set on top of the application's values.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, bail, ensure};
 use microcluster::db::WriteTimeouts;
-use microcluster::{BackupBucket, BackupSchedule, Builder, Issuers};
-use microcluster_client::Address;
+use microcluster::{BackupBucket, BackupSchedule, Builder, Issuers, Settings, Unattended};
 
 use crate::Options;
 
-/// How often there is a backup if only the place for backups was given.
-const DAILY: Duration = Duration::from_hours(24);
-
 impl Options {
     pub(crate) fn apply(self, builder: Builder) -> anyhow::Result<Builder> {
-        let timeouts = self.write_timeouts(builder.current_write_timeouts());
-        let builder = self.with_bucket(builder.write_timeouts(timeouts))?;
-        let mut builder = self.with_setup(self.with_backups(builder))?;
-        builder = self.heartbeat.into_iter().fold(builder, Builder::heartbeat_interval);
-        builder = self.voters.into_iter().fold(builder, Builder::voters);
-        builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys);
-        builder = self.keep_vote.0.into_iter().fold(builder, Builder::keep_vote);
-        builder = self.skip_entry.into_iter().fold(builder, Builder::skip_entries);
-        builder = self.listen.iter().map(Address::to_string).fold(builder, Builder::listen);
-        builder = self.socket_group.into_iter().fold(builder, Builder::socket_group);
-        builder = self.pre_init_listen.iter().map(Address::to_string).fold(builder, Builder::pre_init_listen);
-        builder = self.allow_plain_http.0.into_iter().fold(builder, Builder::allow_plain_http);
-        builder = self.server_origin.into_iter().fold(builder, |it, (name, origin)| it.server_origin(name, origin));
-        builder = self.health_listen.iter().map(Address::to_string).fold(builder, Builder::health_listen);
-        builder = self.shutdown_delay.into_iter().fold(builder, Builder::shutdown_delay);
-        builder = self.audit_log.into_iter().fold(builder, Builder::audit_log);
+        let mut builder = self.with_bucket(builder)?;
+        let has_bucket = builder.current_bucket().is_some();
+        let settings = builder.settings_mut();
+        self.apply_addresses(settings);
+        self.apply_setup(settings)?;
+        settings.backups = self.backups(settings.backups.take(), has_bucket);
+        settings.write_timeouts = self.write_timeouts(settings.write_timeouts);
+        set(&mut settings.heartbeat_interval, self.heartbeat);
+        set(&mut settings.role_flags.voters, self.voters);
+        set(&mut settings.role_flags.stand_bys, self.stand_bys);
+        set(&mut settings.keeps_vote, self.keep_vote.0);
+        set(&mut settings.socket_group, self.socket_group);
+        set(&mut settings.allow_plain_http, self.allow_plain_http.0);
+        set(&mut settings.shutdown_delay, self.shutdown_delay);
+        set(&mut settings.audit_log, self.audit_log);
+        set(&mut settings.requests_max, self.requests);
+        set(&mut settings.budgets.memory, self.memory_budget);
+        set(&mut settings.budgets.temp_files, self.temp_file_limit);
+        set(&mut settings.budgets.wal, self.wal_limit);
+        set(&mut settings.operation_limits.records, self.operation_record_count);
+        set(&mut settings.operation_limits.bytes, self.operation_record_bytes);
+        set(&mut settings.operation_limits.retention, self.operation_record_retention);
+        set(&mut settings.request_timeout, self.request_timeout);
+        settings.skipped_entries.extend(self.skip_entry);
+        settings.server_origins.extend(self.server_origin);
         builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
-        builder = self.requests.into_iter().fold(builder, Builder::requests_max);
-        builder = self.memory_budget.into_iter().fold(builder, Builder::memory_budget);
-        builder = self.temp_file_limit.into_iter().fold(builder, Builder::temp_file_limit);
-        builder = self.wal_limit.into_iter().fold(builder, Builder::wal_limit);
-        builder = self.operation_record_count.into_iter().fold(builder, Builder::operation_records_max);
-        builder = self.operation_record_bytes.into_iter().fold(builder, Builder::operation_bytes_max);
-        builder = self.operation_record_retention.into_iter().fold(builder, Builder::operation_retention);
-        builder = self.request_timeout.into_iter().fold(builder, Builder::request_timeout);
         Ok(self.issuers.map(Issuers::read).transpose()?.into_iter().fold(builder, Builder::issuers))
+    }
+
+    fn apply_addresses(&self, settings: &mut Settings) {
+        for (method, setting, flag) in [
+            ("listen", &mut settings.listen, self.listen),
+            ("pre_init_listen", &mut settings.pre_init_listen, self.pre_init_listen),
+            ("health_listen", &mut settings.health_listen, self.health_listen),
+        ] {
+            if flag.is_some() {
+                *setting = flag;
+                settings.parse_errors.remove(method);
+            }
+        }
     }
 
     fn write_timeouts(&self, mut timeouts: WriteTimeouts) -> WriteTimeouts {
@@ -49,17 +57,18 @@ impl Options {
         self.migration_timeout.into_iter().fold(timeouts, WriteTimeouts::migration)
     }
 
-    fn with_setup(&self, mut builder: Builder) -> anyhow::Result<Builder> {
+    fn apply_setup(&self, settings: &mut Settings) -> anyhow::Result<()> {
+        let (ticket, port) = settings.unattended.register.take().unzip();
         if self.bootstrap.is_some() || self.register.is_some() {
-            builder = builder.without_own_init();
+            // The application's `auto_init` or bootstrap file would preempt the operator's way to initialise.
+            settings.unattended = Unattended { bootstrap: self.bootstrap.clone(), ..Unattended::default() };
+            settings.parse_errors.remove("auto_init");
         }
-        let (ticket, port) = builder.current_registration().unzip();
-        match (self.register.clone().or(ticket), self.register_port.or(port)) {
-            (Some(ticket), Some(port)) => builder = builder.register(ticket, port),
+        settings.unattended.register = match (self.register.clone().or(ticket), self.register_port.or(port)) {
             (Some(_), None) => bail!("--register needs --register-port, the port of this machine's cluster address"),
-            (None, _) => {}
-        }
-        Ok(self.bootstrap.iter().fold(builder, Builder::bootstrap))
+            (ticket, port) => ticket.zip(port),
+        };
+        Ok(())
     }
 
     fn with_bucket(&self, builder: Builder) -> anyhow::Result<Builder> {
@@ -84,19 +93,23 @@ impl Options {
     }
 
     /// An interval enables local backups only if there is no bucket for it to apply to.
-    fn with_backups(&self, builder: Builder) -> Builder {
-        let schedule = builder.current_backups();
-        let is_wanted = self.backup_dir.is_some() || self.backup_every.is_some() && builder.current_bucket().is_none();
-        if schedule.is_none() && !is_wanted {
-            return builder;
-        }
-        builder.backups(self.backup_dir.iter().fold(self.schedule(schedule), BackupSchedule::dir))
+    fn backups(&self, of_application: Option<BackupSchedule>, has_bucket: bool) -> Option<BackupSchedule> {
+        let is_wanted =
+            of_application.is_some() || self.backup_dir.is_some() || self.backup_every.is_some() && !has_bucket;
+        is_wanted.then(|| self.backup_dir.iter().fold(self.schedule(of_application), BackupSchedule::dir))
     }
 
     fn schedule(&self, of_application: Option<BackupSchedule>) -> BackupSchedule {
-        let schedule = of_application.unwrap_or_else(|| BackupSchedule::every(DAILY));
+        let schedule = of_application.unwrap_or_else(|| BackupSchedule::every(BackupSchedule::DAILY));
         let schedule = self.backup_every.into_iter().fold(schedule, BackupSchedule::with_interval);
         self.backup_keep.into_iter().fold(schedule, BackupSchedule::kept)
+    }
+}
+
+/// Overwrites a setting, which may be optional, if the operator has set its flag.
+fn set<T>(setting: &mut impl From<T>, flag: Option<T>) {
+    if let Some(value) = flag {
+        *setting = value.into();
     }
 }
 

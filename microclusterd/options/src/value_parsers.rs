@@ -2,25 +2,20 @@
 
 use std::time::Duration;
 
-use crate::duration::parse_duration;
+use microcluster::BackupSchedule;
 
-pub(crate) fn heartbeat(text: &str) -> Result<Duration, String> {
-    match parse_duration(text).map_err(|e| e.to_string())? {
-        Duration::ZERO => Err("the interval must be longer than 0 s; the default is 10s".into()),
-        duration => Ok(duration),
-    }
-}
+use crate::duration::parse_duration;
 
 pub fn positive(text: &str) -> Result<Duration, String> {
     match parse_duration(text).map_err(|e| e.to_string())? {
-        Duration::ZERO => Err("the timeout must be longer than 0 s".into()),
+        Duration::ZERO => Err("the duration must be longer than 0 s".into()),
         duration => Ok(duration),
     }
 }
 
 pub(crate) fn log_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text).map_err(|e| e.to_string())?;
-    let is_allowed = (Duration::from_millis(100)..=Duration::from_hours(1)).contains(&interval);
+    let is_allowed = BackupSchedule::LOG_INTERVALS.contains(&interval);
     is_allowed.then_some(interval).ok_or_else(|| "the interval must be between 100ms and 1h".into())
 }
 

@@ -25,9 +25,7 @@ pub(crate) struct Described {
     pub roots: BTreeSet<String>,
     /// Servers with a listener of their own.
     pub additional: Vec<Additional>,
-    /// The address that is open until bootstrap or join.
-    pub pre_init: Option<Address>,
-    /// The mistakes with which a member still starts. See `Builder::reject_setting`.
+    /// The mistakes with which a member still starts. See `Settings::rejected`.
     pub rejected: Vec<String>,
 }
 
@@ -52,9 +50,9 @@ pub(crate) struct Additional {
     pub routes: Vec<Route>,
 }
 
-/// Checks all servers of an application, and the address that is open until bootstrap or join.
-pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Result<Described, String> {
-    let mut described = Described { pre_init: pre_init.map(parse_pre_init).transpose()?, ..Described::default() };
+/// Checks all servers of an application. None may overlap with the pre-init address.
+pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<Address>) -> Result<Described, String> {
+    let mut described = Described::default();
     let mut names = BTreeSet::new();
     let mut core = Paths::default();
     for (name, server) in servers {
@@ -88,7 +86,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                     paths.add(&name, path)?;
                 }
                 let address = check_address(&name, own)?;
-                address.map_or(Ok(()), |address| check_free(&name, address, &described))?;
+                address.map_or(Ok(()), |address| check_free(&name, address, pre_init, &described))?;
                 if own.http2_streams_max == Some(0) {
                     return Err(format!("the server {name} must allow at least one HTTP/2 stream"));
                 }
@@ -197,13 +195,9 @@ fn check_address(name: &Name, place: &OwnListener) -> Result<Option<Address>, St
     Ok(Some(address))
 }
 
-fn parse_pre_init(address: &str) -> Result<Address, String> {
-    address.parse().map_err(|source| format!("invalid pre-init address {address:?}: {source}"))
-}
-
 /// Checks that the address does not overlap with that of another listener.
-fn check_free(name: &Name, address: Address, described: &Described) -> Result<(), String> {
-    if let Some(pre_init) = described.pre_init.filter(|pre_init| pre_init.overlaps(address)) {
+fn check_free(name: &Name, address: Address, pre_init: Option<Address>, described: &Described) -> Result<(), String> {
+    if let Some(pre_init) = pre_init.filter(|pre_init| pre_init.overlaps(address)) {
         return Err(format!("the server {name} cannot listen on {address}: the pre-init address is {pre_init}"));
     }
     let mut others = described.additional.iter().filter_map(|one| Some((&one.name, one.address?)));
@@ -273,7 +267,7 @@ mod tests {
 
     fn refused(servers: Vec<(&str, Server)>) -> String {
         let servers: Vec<_> = servers.into_iter().map(|(name, server)| (name.to_owned(), server)).collect();
-        check(&servers, Some("127.0.0.1:8000")).map(|_| ()).unwrap_err().to_string()
+        check(&servers, Some("127.0.0.1:8000".parse().unwrap())).map(|_| ()).unwrap_err().to_string()
     }
 
     fn alongside_core(resources: Resources) -> Server {

@@ -4,7 +4,7 @@
 //! is optional, and a member can share a machine with a proxy.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use ppp::{v1, v2};
@@ -27,14 +27,8 @@ pub(crate) struct Proxies {
 }
 
 impl Proxies {
-    /// Parses IP addresses and CIDR ranges. The error names the invalid one.
-    pub fn parse(given: &[String]) -> Result<Proxies, String> {
-        let parse = |text: &String| {
-            let network = text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-            network
-                .ok_or_else(|| format!("the proxy {text:?} is neither an IP address nor a range such as 10.0.0.0/24"))
-        };
-        Ok(Proxies { networks: given.iter().map(parse).collect::<Result<_, _>>()?, warnings: WarningLimit::default() })
+    pub fn new(networks: Vec<IpNet>) -> Proxies {
+        Proxies { networks, warnings: WarningLimit::default() }
     }
 
     /// Consumes the header if the connection has one, and returns the address of the client. Bound it with a timeout.
@@ -136,6 +130,5 @@ mod tests {
         ] {
             assert!(read_header(&mut &header[..]).await.is_err(), "{header:?}");
         }
-        assert!(Proxies::parse(&["lb.example".to_owned()]).unwrap_err().contains("lb.example"));
     }
 }

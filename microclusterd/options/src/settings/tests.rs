@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::{Args as _, Command, FromArgMatches as _};
 use microcluster::Daemon;
@@ -12,6 +13,7 @@ use microcluster_client::Client;
 use super::*;
 use crate::log::Log;
 
+const DAILY: Duration = Duration::from_hours(24);
 const MIB: u64 = 1 << 20;
 
 /// A flag, its value, and the builder calls that have the same effect.
@@ -26,11 +28,17 @@ const ROWS: &[Row] = &[
     ("listen", "127.0.0.2:1", |it| it.listen("127.0.0.2:1")),
     ("socket-group", "operators", |it| it.socket_group("operators")),
     ("pre-init-listen", "127.0.0.2:2", |it| it.pre_init_listen("127.0.0.2:2")),
-    ("register", "other", |it| it.without_own_init().register("other", 1)),
+    ("register", "other", |mut it| {
+        it.settings_mut().unattended.bootstrap = None;
+        it.register("other", 1)
+    }),
     ("register-port", "2", |it| it.register("ticket", 2)),
     ("bootstrap", "other", |it| it.bootstrap("other")),
     ("allow-plain-http", "off", |it| it.allow_plain_http(false)),
-    ("server-origin", "a=tauri://b,c=http://d", |it| it.server_origin("a", "tauri://b").server_origin("c", "http://d")),
+    ("server-origin", "a=tauri://b,c=http://d", |mut it| {
+        it.settings_mut().server_origins = vec![("a".into(), "tauri://b".into()), ("c".into(), "http://d".into())];
+        it
+    }),
     ("health-listen", "127.0.0.2:3", |it| it.health_listen("127.0.0.2:3")),
     ("shutdown-delay", "0s", |it| it.shutdown_delay(Duration::ZERO)),
     ("audit-log", "other", |it| it.audit_log("other")),
@@ -113,6 +121,16 @@ fn check_flags() {
     ] {
         assert!(options(&[flag]).apply(empty()).unwrap_err().to_string().contains(missing), "{flag}");
     }
+}
+
+#[test]
+fn a_flag_replaces_an_invalid_address_of_the_application() {
+    let empty = || Daemon::builder("state");
+    assert_applies(&["--listen=[::1]:1"], empty().listen(""), empty().listen("[::1]:1"));
+    assert_applies(&["--pre-init-listen=[::1]:1"], empty().pre_init_listen(""), empty().pre_init_listen("[::1]:1"));
+    assert_applies(&["--health-listen=[::1]:1"], empty().health_listen(""), empty().health_listen("[::1]:1"));
+    assert_applies(&["--bootstrap=file"], empty().auto_init(""), empty().bootstrap("file"));
+    assert_applies(&["--listen=[::1]:1"], empty().health_listen(""), empty().health_listen("").listen("[::1]:1"));
 }
 
 #[test]
