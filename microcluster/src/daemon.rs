@@ -1,4 +1,4 @@
-//! The daemon's handle and main task. `member_loop` runs its lifecycle.
+//! The daemon's handle, and what it owns. `member_loop` runs its lifecycle.
 
 pub(crate) mod address_change;
 mod after_conversion;
@@ -30,13 +30,12 @@ mod unusable_files;
 mod upgrade_hook;
 pub mod vacuum;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::sync::{Mutex, Notify};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use self::member_tasks::RunningMember;
@@ -47,7 +46,7 @@ use self::signals::{SecondSignal, Signal, Signals};
 use crate::api::Route;
 use crate::api::listener::Listener;
 use crate::application::Application;
-use crate::error::{Chain, Fatal};
+use crate::error::Fatal;
 use crate::hooks::{Event, Runner};
 use crate::membership::hooks::calls::HookError;
 use crate::module::SystemParts;
@@ -78,7 +77,7 @@ const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Handle {
     reload: Arc<Notify>,
     state: State,
-    done: oneshot::Receiver<Result<(), Fatal>>,
+    done: JoinHandle<Result<(), Fatal>>,
 }
 
 impl Handle {
@@ -207,20 +206,18 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
 /// Everything that the daemon owns. [`Core::run`] is its main task.
 struct Core {
     shared: Arc<CoreShared>,
-    /// The error that has ended the member loop.
-    failed: oneshot::Receiver<Fatal>,
     control_socket: Listener,
     /// The plain HTTP listener for the health checks of load balancers.
     health: Option<Listener>,
     _threads: ReservedThreads,
 }
 
-/// What the main task shares with the member loop and its changes, such as a join.
+/// What the member loop shares with its turns and changes, such as a join.
 pub(crate) struct CoreShared {
     pub state: State,
     /// Requests that continue after their clients have disconnected.
     requests: Tasks,
-    /// The member loop, its change, and tasks that run until the daemon stops.
+    /// The current turn, its change, and tasks that run until the daemon stops.
     pub changes: Tasks,
     /// The running parts of a member. `None` while the daemon is not a member.
     running: Mutex<Option<RunningMember>>,
@@ -236,36 +233,8 @@ pub(crate) struct CoreShared {
     reload: Arc<Notify>,
 }
 
-impl Core {
-    /// Waits for a reason to stop, and stops.
-    async fn run(mut self, done: oneshot::Sender<Result<(), Fatal>>) {
-        let state = self.shared.state.clone();
-        let supervisor = state.supervisor();
-        let panicked = async || turn::panicked(&supervisor.fatal_panic().await);
-        let ended = tokio::select! {
-            biased;
-            fatal = panicked() => {
-                tracing::error!(error = %Chain(&fatal), "stopping the daemon because of a fatal error");
-                Err(fatal)
-            }
-            Ok(fatal) = &mut self.failed => Err(fatal),
-            () = Box::pin(shutdown_delay::run(state.clone())) => Ok(()),
-            never = self.shared.reload_on_request() => match never {},
-        };
-        if state.settings().notifies_systemd {
-            systemd::stopping();
-        }
-        // The state keeps the directory locked, and the caller may start the next daemon as soon as it has the result.
-        drop(state);
-        self.stop().await;
-        tracing::info!("stopped");
-        // A task drops its channels while it unwinds, so the consequence of a panic can arrive before the panic.
-        done.send(ended.map_err(|fatal| panicked().now_or_never().unwrap_or(fatal))).ok();
-    }
-}
-
 impl CoreShared {
-    async fn reload_on_request(self: &Arc<Self>) -> Infallible {
+    async fn reload_on_request(self: Arc<Self>) {
         loop {
             self.reload.notified().await;
             self.reload_server_certificate().await;

@@ -81,7 +81,7 @@ impl Listener {
 
     /// Accepts no more connections, and waits for running requests up to `drain`. Then it cancels them, and their
     /// clients get an error.
-    pub async fn close(self, drain: Duration) {
+    pub async fn close(&self, drain: Duration) {
         if let Some(socket) = &self.socket {
             // Removed first, so that new clients see immediately that the daemon is not running.
             if let Err(e) = std::fs::remove_file(socket) {

@@ -1,10 +1,8 @@
 //! Bootstraps or joins a cluster during the first start, as configured with `Builder::auto_init`.
 
-use std::sync::Arc;
-
 use microcluster_client::{HostAddress, InitConfig, Name};
 
-use super::member_loop::Inbox;
+use super::member_loop::FirstTurn;
 use super::second_cluster_guard::{note_member, was_member};
 use super::turn::{Change, Turn};
 use super::{CoreShared, StartError};
@@ -40,9 +38,9 @@ impl CoreShared {
     }
 
     /// Starts the member loop with this request, and waits for its result.
-    pub(super) async fn auto_init(self: &Arc<Self>, request: InitRequest, inbox: Inbox) -> Result<(), StartError> {
+    pub(super) async fn auto_init(&self, request: InitRequest, first_turn: FirstTurn) -> Result<(), StartError> {
         let name = request.name.clone();
-        match self.begin_loop(Turn::Change(Change::Initialise(Box::new(request), None)), inbox).await {
+        match first_turn.begin(Turn::Change(Change::Initialise(Box::new(request), None))).await {
             Ok(_) => self.note_auto_init().await,
             // The daemon keeps running, so that the operator can join it again.
             Err(error @ InitError::PreviousCluster { .. }) => {

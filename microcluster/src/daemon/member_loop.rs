@@ -1,76 +1,131 @@
-//! The loop that owns the member, and makes every transition of the lifecycle except the last one.
+//! The daemon's main task: the loop that owns the member, and makes every transition of the lifecycle.
 //!
-//! Each turn publishes its state first. At rest, the loop then waits for an order. During a change it rejects orders,
-//! and continues with the turn that the change returns. A change that fails fatally or panics stops the daemon, whose
-//! next start recovers as from a crash.
+//! The loop publishes the state of each turn, and runs the turn in a critical task. At rest, a turn waits for an order.
+//! During a change it rejects orders, and the change says which turn comes next. A stop, a fatal error or a panic ends
+//! the loop, and the next start finishes or undoes an interrupted change.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{Instrument, Span};
 
-use super::CoreShared;
-use super::turn::{Change, Halt, Outcome, Turn};
+use super::turn::{Change, Halt, Outcome, Turn, panicked};
+use super::{Core, CoreShared, systemd};
 use crate::error::{Chain, Fatal};
-use crate::state::{Command, InitError, Order, OrderResult, Reaction, Responder};
-
-/// The loop's ends of its channels.
-pub(super) struct Inbox {
-    pub commands: mpsc::Receiver<Command>,
-    /// Tells the daemon to exit.
-    pub failure: oneshot::Sender<Fatal>,
-}
+use crate::state::{Command, InitError, Lifecycle, Order, OrderResult, Reaction, Responder};
 
 /// The next turn, and the caller who waits for it.
-struct Next {
+pub(super) struct Next {
     outcome: Outcome,
     responder: Option<Responder>,
     span: Span,
+    /// Each turn passes the orders on. They fail once a turn has no successor.
+    commands: mpsc::Receiver<Command>,
+}
+
+/// Receives the successor of a turn. The sender is dropped if the daemon stops or the turn panics.
+type TurnEnd = oneshot::Receiver<Result<Next, Fatal>>;
+
+/// Lets the start tell the loop what the state directory calls for.
+pub(super) struct FirstTurn {
+    pub sender: oneshot::Sender<Result<Next, Fatal>>,
+    pub commands: mpsc::Receiver<Command>,
+}
+
+impl FirstTurn {
+    /// Returns what the caller of an order for this turn would get.
+    pub async fn begin(self, turn: Turn) -> OrderResult {
+        let (FirstTurn { sender, commands }, (responder, result)) = (self, oneshot::channel());
+        let first = Next { outcome: Outcome::done(turn), responder: Some(responder), span: Span::current(), commands };
+        sender.send(Ok(first)).ok();
+        result.await.unwrap_or(Err(InitError::Interrupted))
+    }
+}
+
+impl Core {
+    /// Runs the daemon from the end of its start until its exit.
+    pub(super) async fn run(self, mut turn: TurnEnd) -> Result<(), Fatal> {
+        let halt = loop {
+            let next = self.await_turn(turn).await;
+            let lifecycle = next.as_ref().map_or(Lifecycle::Stopped, |next| next.outcome.next.lifecycle());
+            let transition = self.shared.state.advance(lifecycle);
+            turn = match next {
+                Ok(next) => self.shared.spawn_turn(transition.map(|()| next)),
+                Err(halt) => break halt,
+            };
+        };
+        self.finish_stop().await;
+        let Halt::Fatal(fatal) = halt else { return Ok(()) };
+        // A task drops its channels while it unwinds, so the consequence of a panic can arrive before the panic.
+        Err(self.fatal_panic().now_or_never().unwrap_or(fatal))
+    }
+
+    /// Returns the successor of a turn. If there is none, it stops the member first.
+    async fn await_turn(&self, mut turn: TurnEnd) -> Result<Next, Halt> {
+        let state = &self.shared.state;
+        let halt = tokio::select! {
+            biased;
+            // The start runs in its caller's task, and must not open anything after the stop.
+            fatal = self.fatal_panic(), if state.lifecycle() != Lifecycle::Starting => Halt::Fatal(fatal),
+            Ok(ended) = &mut turn => match ended {
+                Ok(next) => return Ok(next),
+                Err(fatal) => Halt::Fatal(fatal),
+            },
+            () = state.stopping().cancelled() => Halt::Stopping,
+        };
+        if let Halt::Fatal(fatal) = &halt {
+            tracing::error!(error = %Chain(fatal), "stopping the daemon because of a fatal error");
+        }
+        if state.settings().notifies_systemd {
+            systemd::stopping();
+        }
+        self.shared.interrupt().await;
+        // A change that has finished meanwhile counts, so its caller gets the result, and its member stops gracefully.
+        if let (Halt::Stopping, Ok(Ok(next))) = (&halt, turn.try_recv()) {
+            return Ok(next);
+        }
+        self.stop_serving().await;
+        Err(halt)
+    }
+
+    async fn fatal_panic(&self) -> Fatal {
+        panicked(&self.shared.state.supervisor().fatal_panic().await)
+    }
 }
 
 impl CoreShared {
-    /// Starts the loop. Returns what the caller of an order for this turn would get.
-    pub(super) async fn begin_loop(self: &Arc<Self>, first: Turn, inbox: Inbox) -> OrderResult {
-        let (shared, (responder, result)) = (self.clone(), oneshot::channel());
-        let first = Next { outcome: Outcome::done(first), responder: Some(responder), span: Span::current() };
+    /// `next` is an error if the table has rejected the transition.
+    fn spawn_turn(self: &Arc<Self>, next: Result<Next, Fatal>) -> TurnEnd {
+        let (shared, (done, turn)) = (self.clone(), oneshot::channel());
         self.spawn_critical("lifecycle", async move {
-            let Inbox { commands, failure } = inbox;
-            if let Err(Halt::Fatal(fatal)) = shared.run_turns(first, commands).await {
-                tracing::error!(error = %Chain(&fatal), "stopping the daemon because of a fatal error");
-                failure.send(fatal).ok();
+            match async { shared.take_turn(next?).await }.await {
+                Ok(next) => drop(done.send(Ok(next))),
+                Err(Halt::Fatal(fatal)) => drop(done.send(Err(fatal))),
+                Err(Halt::Stopping) => {}
             }
         });
-        result.await.unwrap_or(Err(InitError::Interrupted))
+        turn
     }
 
-    async fn run_turns(
-        self: &Arc<Self>,
-        mut next: Next,
-        mut commands: mpsc::Receiver<Command>,
-    ) -> Result<Infallible, Halt> {
-        loop {
-            let Next { outcome: Outcome { next: turn, result }, mut responder, span } = next;
-            self.state.advance(turn.lifecycle())?;
-            match turn {
-                Turn::Wait => {
-                    tracing::info!("waiting to be initialised; bootstrap or join a cluster with `microctl init`")
+    async fn take_turn(self: &Arc<Self>, next: Next) -> Result<Next, Halt> {
+        let Next { outcome: Outcome { next: turn, result }, mut responder, span, mut commands } = next;
+        match turn {
+            Turn::Wait => tracing::info!("waiting to be initialised; bootstrap or join a cluster with `microctl init`"),
+            Turn::Serve(node) => self.become_member(&node).await,
+            Turn::StayBehind => self.wait_for_new_version().await,
+            Turn::Change(change) => {
+                if !change.is_awaited() {
+                    respond(responder.take(), result);
                 }
-                Turn::Serve(node) => self.become_member(&node).await,
-                Turn::StayBehind => self.wait_for_new_version().await,
-                Turn::Change(change) => {
-                    if !change.is_awaited() {
-                        respond(responder.take(), result);
-                    }
-                    let outcome = self.await_change(change, span, &mut commands).await?;
-                    next = Next { outcome, responder, span: Span::none() };
-                    continue;
-                }
+                let outcome = self.await_change(change, span, &mut commands).await?;
+                return Ok(Next { outcome, responder, span: Span::none(), commands });
             }
-            respond(responder, result);
-            next = self.next_order(&mut commands).await?;
         }
+        respond(responder, result);
+        let (turn, responder, span) = self.next_order(&mut commands).await?;
+        Ok(Next { outcome: Outcome::done(turn), responder, span, commands })
     }
 
     /// Runs a change in a task of its own. If the daemon stops, the change has a moment to finish.
@@ -108,8 +163,11 @@ impl CoreShared {
         }
     }
 
-    /// Responds to orders until one of them needs another turn.
-    async fn next_order(&self, commands: &mut mpsc::Receiver<Command>) -> Result<Next, Halt> {
+    /// Responds to orders until one of them needs another turn. Returns that turn, and the order's caller and span.
+    async fn next_order(
+        &self,
+        commands: &mut mpsc::Receiver<Command>,
+    ) -> Result<(Turn, Option<Responder>, Span), Halt> {
         while let Some(Some(command)) = self.state.stopping().run_until_cancelled(commands.recv()).await {
             let Command { order, span, responder } = command;
             let turn = match order.reaction(self.state.lifecycle()) {
@@ -118,7 +176,7 @@ impl CoreShared {
                 Reaction::Exit(fatal) => return Err(Halt::Fatal(fatal)),
             };
             let result = match turn {
-                Ok(Some(turn)) => return Ok(Next { outcome: Outcome::done(turn), responder, span }),
+                Ok(Some(turn)) => return Ok((turn, responder, span)),
                 Ok(None) => Ok(Vec::new()),
                 Err(error) => Err(error),
             };

@@ -9,7 +9,6 @@ use crate::hooks::Event;
 use crate::membership::changes::StopIntent;
 use crate::membership::local::phase::Phase;
 use crate::modules::jobs::GRACE;
-use crate::state::Lifecycle;
 use crate::tasks::blocking;
 
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
@@ -21,20 +20,11 @@ const QUIET_DRAIN: Duration = Duration::from_millis(250);
 
 impl Core {
     /// Transfers the vote and the leadership, drains the requests, and stops each part before those that it needs.
-    pub(super) async fn stop(self) {
-        let shared = self.shared;
+    pub(super) async fn stop_serving(&self) {
+        let shared = &self.shared;
         let drain = shared.state.settings().drain_timeout;
-        let hook_timeout = if drain.is_zero() { HOOK_TIMEOUT } else { drain };
-        // Cancel the running hooks, which also releases the tasks that wait for them. Later orders fail.
-        shared.state.stopping().cancel();
-        if let Ok(node) = shared.state.joined_node() {
-            node.phase.advance(Phase::Draining);
-            node.membership.announce_stop(StopIntent::new(shared.state.settings().keeps_vote));
-            node.system_db.internal().cancel_slow_writes();
-        }
-        shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next job runner starts the jobs once they have stopped here.
-        tokio::join!(shared.on_stop(hook_timeout), shared.has_ended_jobs(drain));
+        tokio::join!(shared.on_stop(), shared.has_ended_jobs(drain));
         let (shipping, mut has_led) = (shared.state.components().optional.shipping.clone(), false);
         if let Ok(node) = shared.state.node() {
             has_led = node.system_db.status().is_leader();
@@ -61,21 +51,37 @@ impl Core {
             };
             running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
         }
-        // Change the state only now, because the cluster address responds to its last requests while the member stops.
-        shared.state.advance(Lifecycle::Stopped).ok();
-        shared.hooks.post_stop(&shared.state, hook_timeout).await;
+    }
+
+    /// The rest of the stop, once the daemon is `Stopped`.
+    pub(super) async fn finish_stop(&self) {
+        let shared = &self.shared;
+        shared.hooks.post_stop(&shared.state, shared.stop_hook_timeout()).await;
         // Close this last, because it tells load balancers that the daemon is stopping.
-        if let Some(health) = self.health {
+        if let Some(health) = &self.health {
             health.close(Duration::ZERO).await;
         }
         shared.state.components().backups.stop().await;
         if let Some(audit) = shared.state.audit().cloned() {
             blocking("closing the audit log", move || audit.close()).await.ok();
         }
+        tracing::info!("stopped");
     }
 }
 
 impl CoreShared {
+    /// The first step of a stop. It ends the current turn, and the tasks of the daemon.
+    pub(super) async fn interrupt(&self) {
+        // Cancel the running hooks, which also releases the tasks that wait for them. Later orders fail.
+        self.state.stopping().cancel();
+        if let Ok(node) = self.state.joined_node() {
+            node.phase.advance(Phase::Draining);
+            node.membership.announce_stop(StopIntent::new(self.state.settings().keeps_vote));
+            node.system_db.internal().cancel_slow_writes();
+        }
+        self.changes.shutdown(INIT_STOP_TIMEOUT).await;
+    }
+
     /// Stops the running parts of a member, if there are any.
     pub(crate) async fn stop_member(&self, drain: Duration) {
         self.state.set_node(None);
@@ -104,12 +110,17 @@ impl CoreShared {
         tokio::time::timeout(limit, async { tokio::join!(progress.has_ended(), member_jobs.are_idle()) }).await.ok();
     }
 
-    async fn on_stop(&self, limit: Duration) {
+    async fn on_stop(&self) {
         if !self.state.is_started() {
             return;
         }
-        if let Err(e) = self.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
+        if let Err(e) = self.hooks.run_within(&self.state, None, Event::OnStop, self.stop_hook_timeout()).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }
+    }
+
+    fn stop_hook_timeout(&self) -> Duration {
+        let drain = self.state.settings().drain_timeout;
+        if drain.is_zero() { HOOK_TIMEOUT } else { drain }
     }
 }

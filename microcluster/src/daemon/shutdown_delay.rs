@@ -13,10 +13,15 @@ use crate::state::{State, incident_metrics};
 /// How often clients are released again, and the open transactions are counted.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Completes when the daemon was asked to stop, and may do so.
-pub(super) async fn run(state: State) {
+/// Begins the stop once it was requested and the delay is over.
+pub(super) async fn stop_on_request(state: State) {
     state.stop_request().cancelled().await;
     incident_metrics::record_stop(&state).await;
+    release_clients(&state).await;
+    state.stopping().cancel();
+}
+
+async fn release_clients(state: &State) {
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
     let Ok(node) = state.node() else { return };
     let health = &state.components().health;

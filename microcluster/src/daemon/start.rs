@@ -12,11 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::crash_recovery::{Stored, load};
 use super::identity_check::StoredMember;
-use super::member_loop::Inbox;
+use super::member_loop::FirstTurn;
 use super::member_tasks::MemberIdentity;
 use super::previous_daemon::lock_state_dir;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
+use super::shutdown_delay::stop_on_request;
 use super::turn::{Change, CorruptMember, Turn};
 use super::unusable_files::with_remedy;
 use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, dns_refresh, identity_check, settings_check};
@@ -39,7 +40,7 @@ use crate::modules::fleet::unattended;
 use crate::node::Node;
 use crate::readiness::{Health, release_clients_while_unready};
 use crate::repair::recovery;
-use crate::state::{InitError, State, incident_metrics};
+use crate::state::{Command, InitError, State, incident_metrics};
 use crate::supervisor::Supervisor;
 use crate::support::audit::AuditLog;
 use crate::support::memory_release::release_free_memory;
@@ -52,33 +53,27 @@ const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Starts a daemon, and returns when it is up. After a failure or an `interrupt`, it waits for the daemon to stop.
 pub(super) async fn start(application: Application, interrupt: CancellationToken) -> Result<Handle, StartError> {
     let assembled = interrupt.run_until_cancelled(Box::pin(assemble(application))).await;
-    let (core, stored, inbox) = assembled.ok_or(StartError::Stopped)??;
-    let shared = core.shared.clone();
-    let (done, wait) = oneshot::channel();
-    let (begun, has_begun) = oneshot::channel();
-    // The only task without an owner: it owns everything else, and the handle waits for it. It stops the daemon if the
-    // start fails or is cancelled.
-    tokio::spawn(async move {
-        match has_begun.await {
-            Ok(()) => core.run(done).await,
-            Err(_) => core.stop().await,
-        }
-    });
-    let outcome = interrupt.run_until_cancelled(Box::pin(shared.begin(stored, inbox))).await;
+    let (core, stored, commands) = assembled.ok_or(StartError::Stopped)??;
+    let (shared, (sender, first_turn)) = (core.shared.clone(), oneshot::channel());
+    // The only task without an owner: it owns everything else, and the handle waits for it.
+    let done = tokio::spawn(core.run(first_turn));
+    // Stops the daemon if the start fails or is cancelled.
+    let stop_on_drop = shared.state.stopping().clone().drop_guard();
+    let outcome = interrupt.run_until_cancelled(Box::pin(shared.begin(stored, FirstTurn { sender, commands }))).await;
     if let Err(e) = outcome.unwrap_or(Err(StartError::Stopped)) {
-        drop(begun);
-        wait.await.ok();
+        drop(stop_on_drop);
+        done.await.ok();
         return Err(e);
     }
     incident_metrics::record_start(&shared.state).await;
     shared.begin_on_start();
     shared.begin_background_tasks();
-    begun.send(()).ok();
-    Ok(Handle { reload: shared.reload.clone(), state: shared.state.clone(), done: wait })
+    stop_on_drop.disarm();
+    Ok(Handle { reload: shared.reload.clone(), state: shared.state.clone(), done })
 }
 
 /// Validates the configuration, loads the state directory, and opens the listeners that need no membership.
-async fn assemble(mut application: Application) -> Result<(Core, Stored, Inbox), StartError> {
+async fn assemble(mut application: Application) -> Result<(Core, Stored, mpsc::Receiver<Command>), StartError> {
     raise_files_max();
     if cfg!(panic = "abort") {
         tracing::warn!(
@@ -127,7 +122,6 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, Inbox),
     }
     let group = socket_group_id(settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
-    let (failure, failed) = oneshot::channel();
     let components = Components::new(&application, &described, supervisor, runtimes, proxies.clone(), readiness);
     let Described { core: routes, roots, additional, .. } = described;
     let settings = application.settings;
@@ -160,7 +154,7 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, Inbox),
         reload: Arc::default(),
     });
     application.slot.fill(&state);
-    Ok((Core { shared, failed, control_socket, health, _threads: threads }, stored, Inbox { commands, failure }))
+    Ok((Core { shared, control_socket, health, _threads: threads }, stored, commands))
 }
 
 /// Only a daemon without a cluster fails over a rejected setting, so that an unattended upgrade causes no outage.
@@ -197,16 +191,16 @@ fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
 
 impl CoreShared {
     /// Starts the member loop with the turn that the state directory calls for.
-    async fn begin(self: &Arc<Self>, stored: Stored, inbox: Inbox) -> Result<(), StartError> {
+    async fn begin(self: &Arc<Self>, stored: Stored, first_turn: FirstTurn) -> Result<(), StartError> {
         Box::pin(self.pre_start()).await?;
         let has_cluster = !matches!(stored, Stored::Nothing);
-        let first = match stored {
+        let turn = match stored {
             Stored::Nothing => {
                 unattended::check(&self.state).await?;
                 self.open_pre_init().await?;
                 self.servers.open_each_pre_init().await;
                 match self.auto_init_request().await? {
-                    Some(request) => return self.auto_init(request, inbox).await,
+                    Some(request) => return self.auto_init(request, first_turn).await,
                     None => Turn::Wait,
                 }
             }
@@ -217,7 +211,7 @@ impl CoreShared {
                 self.start_member(*stored, None).await?
             }
         };
-        self.begin_loop(first, inbox).await.map_err(|_| StartError::Stopped)?;
+        first_turn.begin(turn).await.map_err(|_| StartError::Stopped)?;
         if has_cluster { self.note_auto_init().await } else { Ok(()) }
     }
 
@@ -332,9 +326,11 @@ impl CoreShared {
     }
 
     /// Starts the tasks that run until the daemon stops.
-    fn begin_background_tasks(&self) {
+    fn begin_background_tasks(self: &Arc<Self>) {
         self.retry_own_removal();
         let (supervisor, tasks, state) = (self.state.supervisor(), &self.changes, &self.state);
+        supervisor.spawn(tasks, "stop request", state, |state, _| stop_on_request(state));
+        supervisor.spawn(tasks, "reload", self, |shared, _| shared.reload_on_request());
         supervisor.spawn(tasks, "client release", state, release_clients_while_unready);
         supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
         supervisor.spawn(tasks, "incidents", state, |state, _| incident_metrics::count_incidents(state));

@@ -451,7 +451,7 @@ async fn only_an_authenticated_client_may_pause_a_watch() {
         paused.flow_control().release_capacity(1).unwrap();
     }
     drop(paused);
-    join_all(listeners.map(|listener| listener.close(DEADLINE))).await;
+    join_all(listeners.iter().map(|listener| listener.close(DEADLINE))).await;
 }
 
 #[tokio::test]
@@ -460,7 +460,7 @@ async fn only_an_authenticated_client_sets_the_pace_of_a_mounted_upload() {
     let (listeners, path, address) = mounted(&server, limits, erase(async |text: String| text)).await;
     let (authenticated, anonymous) = after_a_pause(&path, address, "PUT / HTTP/1.1\r\ncontent-length: 1", "x").await;
     assert_eq!([&authenticated[9..12], &anonymous[9..12]], ["200", "408"]);
-    join_all(listeners.map(|listener| listener.close(DEADLINE))).await;
+    join_all(listeners.iter().map(|listener| listener.close(DEADLINE))).await;
 }
 
 #[tokio::test]
