@@ -14,7 +14,7 @@ use microcluster_client::Address;
 use tokio::net::TcpListener;
 
 use super::identity_check::StoredMember;
-use super::turn::{Change, CorruptMember, Halt, Outcome, Turn};
+use super::turn::{Change, Halt, MemberContacts, Outcome, Turn};
 use super::{CoreShared, StartError};
 use crate::api::listener;
 use crate::config::MemberConfig;
@@ -31,7 +31,7 @@ impl CoreShared {
     /// meanwhile, it forgets the cluster instead, and can join again.
     pub(super) async fn cannot_listen(
         &self,
-        member: &CorruptMember,
+        member: &MemberContacts,
         address: SocketAddr,
         source: io::Error,
     ) -> Result<Turn, StartError> {

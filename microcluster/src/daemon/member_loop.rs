@@ -157,7 +157,7 @@ impl CoreShared {
             Change::Join(record) => Box::pin(self.resume_join(*record)),
             Change::Move(node, to, tcp) => Box::pin(self.readdress(node, to, tcp)),
             Change::Recover(node, lost) => Box::pin(self.continue_alone(node, lost)),
-            Change::Rebuild(corrupt, reason) => Box::pin(self.rebuild(*corrupt, reason)),
+            Change::Rebuild(member, reason) => Box::pin(self.rebuild(*member, reason)),
             Change::Reset { force } => Box::pin(self.reset(force)),
             Change::Leave => Box::pin(self.leave()),
         }

@@ -18,7 +18,7 @@ use super::previous_daemon::lock_state_dir;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, reload_certificates};
 use super::shutdown_delay::stop_on_request;
-use super::turn::{Change, CorruptMember, Turn};
+use super::turn::{Change, MemberContacts, Turn};
 use super::unusable_files::with_remedy;
 use super::{COMMANDS_MAX, Core, CoreShared, Handle, StartError, dns_refresh, identity_check, settings_check};
 use crate::api::extension::{self, Described};
@@ -238,13 +238,13 @@ impl CoreShared {
         let trust = Trust::new(trusted);
         let peers = Peers::new(&certificate, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
         // Needed if the member cannot listen, or its database is corrupt.
-        let corrupt = CorruptMember { id, name, address, peers, cluster: cluster.fingerprint(), others, node: None };
+        let contacts = MemberContacts { id, name, address, peers, cluster: cluster.fingerprint(), others, node: None };
         let socket = self.state.settings().listens_on(address).socket_addr();
         let tcp = match tcp {
             Some(tcp) => tcp,
             None => match listener::bind(socket).await {
                 Ok(tcp) => tcp,
-                Err(source) => return self.cannot_listen(&corrupt, socket, source).await,
+                Err(source) => return self.cannot_listen(&contacts, socket, source).await,
             },
         };
         let identity = || MemberIdentity {
@@ -259,10 +259,10 @@ impl CoreShared {
             InitError::Lost(lost) => lost.into(),
             other => StartError::Tls { reason: other.to_string() },
         };
-        let node = match self.open_stored(identity, &corrupt).await {
-            Err(InitError::Open(e @ db::OpenError::Damaged { .. })) if !corrupt.others.is_empty() => {
+        let node = match self.open_stored(identity, &contacts).await {
+            Err(InitError::Open(e @ db::OpenError::Damaged { .. })) if !contacts.others.is_empty() => {
                 tracing::error!(error = %e, "rebuilding this member from the others");
-                return Ok(Turn::Change(Change::Rebuild(Box::new(corrupt), e.to_string())));
+                return Ok(Turn::Change(Change::Rebuild(Box::new(contacts), e.to_string())));
             }
             Err(InitError::Open(db::OpenError::Damaged { dir, message })) => {
                 let state_dir = self.state.dir().clone();
@@ -303,7 +303,7 @@ impl CoreShared {
     async fn open_stored(
         &self,
         identity: impl Fn() -> MemberIdentity,
-        member: &CorruptMember,
+        member: &MemberContacts,
     ) -> Result<Arc<Node>, InitError> {
         let mut has_waited = false;
         let (dir, message) = loop {

@@ -34,7 +34,7 @@ pub(crate) enum Change {
     /// Continue without the member with this ID.
     Recover(Arc<Node>, NodeId),
     /// The string says what is corrupt.
-    Rebuild(Box<CorruptMember>, String),
+    Rebuild(Box<MemberContacts>, String),
     /// Forget the cluster. The state directory has the marker of the reset.
     Reset {
         force: bool,
@@ -43,8 +43,8 @@ pub(crate) enum Change {
     Leave,
 }
 
-/// This member with its corrupt files, and how it reaches the others.
-pub(crate) struct CorruptMember {
+/// Who this member is, and how it reaches the others without its database.
+pub(crate) struct MemberContacts {
     pub id: NodeId,
     pub name: Name,
     pub address: Address,

@@ -19,7 +19,7 @@ pub(crate) use self::permit::rebuild_when_permitted;
 use self::permit::{permit_request, space_for_rebuild};
 use crate::daemon::CoreShared;
 use crate::daemon::hedged_calls::HedgedCalls;
-use crate::daemon::turn::{Change, CorruptMember, Halt, Outcome, Turn};
+use crate::daemon::turn::{Change, Halt, MemberContacts, Outcome, Turn};
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{AsInternal, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
@@ -42,36 +42,36 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 impl CoreShared {
     /// The rebuild of the running member, unless it is the only one.
     pub(crate) fn prepare_rebuild(&self, reason: String) -> Result<Option<Change>, InitError> {
-        let corrupt = CorruptMember::running(&self.state.member()?);
-        if corrupt.others.is_empty() {
+        let member = MemberContacts::running(&self.state.member()?);
+        if member.others.is_empty() {
             tracing::error!(reason, "the database is corrupt, and there is no other member to rebuild it from");
             return Ok(None);
         }
         tracing::error!(reason, "the database is corrupt; rebuilding it from the other members");
-        Ok(Some(Change::Rebuild(Box::new(corrupt), reason)))
+        Ok(Some(Change::Rebuild(Box::new(member), reason)))
     }
 
     /// Has the others readmit this member. Raft keeps running until they agree, but clients no longer read the corrupt
     /// data. Afterwards the daemon joins, or it has forgotten its cluster.
-    pub(crate) async fn rebuild(&self, corrupt: CorruptMember, reason: String) -> Result<Outcome, Halt> {
-        if let Some(node) = &corrupt.node {
+    pub(crate) async fn rebuild(&self, member: MemberContacts, reason: String) -> Result<Outcome, Halt> {
+        if let Some(node) = &member.node {
             // Write the marker before asking the others, because this id is invalid as soon as they agree.
             node.system_db.internal().mark_for_rebuild(reason.clone()).await;
         }
-        self.state.set_pending_rebuild(Some((corrupt.name.clone(), reason.clone())));
-        if corrupt.node.is_none()
+        self.state.set_pending_rebuild(Some((member.name.clone(), reason.clone())));
+        if member.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
             // Send the recovery ID, so that members of a different recovery reject this one.
-            corrupt.peers.set_recovery_generation(Arc::new(RecoveryGeneration::noted(recovery)));
+            member.peers.set_recovery_generation(Arc::new(RecoveryGeneration::noted(recovery)));
         }
-        let reply = self.give_up_files(&corrupt, &reason).await;
+        let reply = self.give_up_files(&member, &reason).await;
         self.state.set_pending_rebuild(None);
         let record = match reply {
-            Ok(readmission) => self.record_join(corrupt, readmission).await,
+            Ok(readmission) => self.record_join(member, readmission).await,
             Err(InitError::Gone) => {
                 tracing::error!(
-                    member = %corrupt.name,
+                    member = %member.name,
                     "this member was removed from its cluster and is resetting; its data is in database.removed"
                 );
                 self.mark_removed_in_rebuild().await?;
@@ -95,9 +95,9 @@ impl CoreShared {
     }
 
     /// Gets a new id, and moves the corrupt files aside, because they must not be opened under that id.
-    async fn give_up_files(&self, corrupt: &CorruptMember, reason: &str) -> Result<Readmission, InitError> {
+    async fn give_up_files(&self, member: &MemberContacts, reason: &str) -> Result<Readmission, InitError> {
         loop {
-            let readmission = corrupt.ask(self, reason).await?;
+            let readmission = member.ask(self, reason).await?;
             self.stop_member(Duration::ZERO).await;
             let dir = self.state.dir().clone();
             let needed_bytes = readmission.needed_bytes;
@@ -113,15 +113,15 @@ impl CoreShared {
     }
 
     /// Records the join under the new id.
-    async fn record_join(&self, mut corrupt: CorruptMember, readmission: Readmission) -> Result<JoinRecord, InitError> {
+    async fn record_join(&self, mut member: MemberContacts, readmission: Readmission) -> Result<JoinRecord, InitError> {
         // Closes the old files.
-        drop(corrupt.node.take());
+        drop(member.node.take());
         self.state.count_rebuild().await;
         let Readmission { welcome, secret, .. } = readmission;
         let record = JoinRecord {
             id: welcome.member_id,
-            name: corrupt.name,
-            address: corrupt.address,
+            name: member.name,
+            address: member.address,
             // Ignored: a rebuilt member keeps its failure domain.
             host: None,
             config: Default::default(),
@@ -140,11 +140,11 @@ impl CoreShared {
     }
 }
 
-impl CorruptMember {
-    fn running(node: &Arc<Node>) -> CorruptMember {
+impl MemberContacts {
+    fn running(node: &Arc<Node>) -> MemberContacts {
         let trusted = node.trust.current();
         let others = trusted.iter().filter(|member| member.name != node.name).map(|member| member.address).collect();
-        CorruptMember {
+        MemberContacts {
             id: node.id,
             name: node.name.clone(),
             address: node.address,
