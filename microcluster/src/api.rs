@@ -78,8 +78,8 @@ pub(crate) use release_signal::ReleaseSignal;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::{
     AcceptedClient, AccessCheck, BodyRules, Capacity, Confirmation, Connection, Handler, Head, ListenerKind,
-    OnDisconnect, OwnInputs, Owner, Peer, Phase, Placement, Route, RouteAccess, Tracking, Visibility, WhileStopping,
-    erase, takes_raw_body,
+    OnDisconnect, OwnInputs, Owner, Peer, Placement, Route, RouteAccess, Tracking, Visibility, WhileStopping, erase,
+    takes_raw_body,
 };
 pub(crate) use slots::{Admission, ConnectionSlot};
 pub use stages::audit::OwnAuditLine;

@@ -1,7 +1,6 @@
 //! The daemon's handle, and what it owns. `member_loop` runs its lifecycle.
 
 pub(crate) mod address_change;
-mod after_conversion;
 mod auto_init;
 pub(crate) mod bootstrap;
 mod crash_recovery;
@@ -49,8 +48,9 @@ use crate::application::Application;
 use crate::error::Fatal;
 use crate::hooks::{Event, Runner};
 use crate::membership::hooks::calls::HookError;
+use crate::membership::upgrade::Replica;
 use crate::module::SystemParts;
-use crate::state::{Order, State};
+use crate::state::{Need, Order, State};
 use crate::support::logging::tell_without_log;
 use crate::support::runtimes::ReservedThreads;
 use crate::tasks::Tasks;
@@ -250,7 +250,9 @@ impl CoreShared {
         self.spawn_critical("on_start", async move {
             tokio::select! {
                 () = shared.state.stopping().cancelled() => return,
-                () = shared.state.has_settled() => {}
+                () = shared.state.wait_for(Need::NoCluster) => {}
+                // A diverged member rejects reads, so the hook would fail and stop the daemon before its rebuild.
+                () = shared.state.wait_for(Need::Member(Replica::Readable)) => {}
             }
             match shared.hooks.run(&shared.state, None, Event::OnStart).await {
                 Ok(()) => shared.state.set_started(),

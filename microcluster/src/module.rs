@@ -22,7 +22,7 @@ use crate::users::removal::UserCleanup;
 
 #[cfg(test)]
 pub(crate) use system::SystemTask;
-pub(crate) use system::{CoreMetrics, CoreRoutes, NodeContext, Start, SystemParts};
+pub(crate) use system::{CoreMetrics, CoreRoutes, NodeContext, SystemParts};
 
 /// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with
 /// [`Builder::module`](crate::Builder::module).

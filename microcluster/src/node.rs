@@ -28,7 +28,7 @@ use crate::membership::member_config::CurrentConfig;
 use crate::membership::observation::liveness::Liveness;
 use crate::membership::observation::trust::TrustRefresher;
 use crate::membership::settings::SettingsStore;
-use crate::membership::upgrade::{UpgradeParts, Upgrades};
+use crate::membership::upgrade::{Replica, UpgradeParts, Upgrades};
 use crate::modules::feeds::events::Events;
 use crate::modules::feeds::{Feed, Feeds};
 use crate::repair::permits::RebuildPermits;
@@ -163,7 +163,7 @@ impl Node {
     /// Whether the cluster has a quorum, and this member's whole condition. Asks the leader.
     pub async fn quorum_and_condition(&self) -> (bool, Condition) {
         let (has_quorum, lag) = self.local.quorum_and_lag().await;
-        let upgrade = self.upgrades.check_serving().err().map(|waits| waits.to_string());
+        let upgrade = self.upgrades.check(Replica::Serving).err().map(|waits| waits.to_string());
         (has_quorum, self.local.replica_condition().with(Fact::Lagging, lag).with(Fact::WaitsForUpgrade, upgrade))
     }
 }

@@ -15,7 +15,8 @@ use tokio::sync::Mutex;
 
 use crate::db::Duty;
 use crate::error::{Error, Result};
-use crate::state::{LifecycleError, State};
+use crate::membership::upgrade::Replica;
+use crate::state::{LifecycleError, Need, State};
 use crate::support::runtimes::run_on;
 use crate::tasks::{join_all, panic_message};
 
@@ -165,7 +166,7 @@ async fn own(state: &State) -> Vec<CheckOutcome> {
         }
         Err(reason) => (Err(reason.into()), false),
     };
-    let started = (!state.is_started()).then(|| LifecycleError::Starting.to_string());
+    let started = (state.check(Need::Started).is_err()).then(|| LifecycleError::Starting.to_string());
     let quorum = match state.node() {
         Ok(node) if has_quorum => node.announcer.check_recorded().await.err(),
         _ => (!has_quorum).then(|| "too few members of the cluster can be reached".to_owned()),
@@ -190,8 +191,9 @@ impl fmt::Debug for Check {
 ///
 /// A failed reload fails no check: one bad row would take all members out of the load balancer at the same time.
 fn cache_checks(state: &State) -> (Vec<CheckOutcome>, Option<String>) {
-    let awaits_upgrade =
-        state.node().is_ok_and(|node| node.upgrades.check_serving().is_err() || node.upgrades.coming().is_some());
+    let awaits_upgrade = state
+        .node()
+        .is_ok_and(|node| node.upgrades.check(Replica::Serving).is_err() || node.upgrades.coming().is_some());
     let (mut checks, mut member_failure) = (Vec::new(), None);
     for (name, is_loaded) in state.cache_loads() {
         let mut failure = (!is_loaded).then(|| format!("the cache {name:?} has not been loaded yet"));

@@ -36,6 +36,7 @@ use crate::db::{Budgets, Fence};
 use crate::error::Error;
 use crate::membership::hooks::known_members::Departure;
 use crate::membership::trust_store::TrustedMember;
+use crate::membership::upgrade::Replica;
 use crate::modules::feeds::{FeedChange, Feeds, Follower};
 use crate::node::Node;
 use crate::state_dir::StateDir;
@@ -136,10 +137,6 @@ struct DaemonParts {
     request_slots: FairShare,
     /// Outlives the database, which a reset or a rebuild opens again.
     budgets: Budgets,
-    /// Whether the first attempt of an unattended bootstrap is still to come or running.
-    awaits_bootstrap: watch::Sender<bool>,
-    /// Cancelled when the hook `on_start` is done.
-    started: CancellationToken,
     stop_request: CancellationToken,
     /// Cancelled when the daemon begins to stop.
     stopping: CancellationToken,
@@ -173,8 +170,6 @@ impl State {
             certificate_window: initial_certificate::CertificateWindow::default(),
             metrics: Metrics::default(),
             audit,
-            awaits_bootstrap: watch::Sender::new(false),
-            started: CancellationToken::new(),
             stop_request: CancellationToken::new(),
             stopping: CancellationToken::new(),
         };
@@ -248,7 +243,7 @@ impl State {
 
     async fn follow(&self, name: &str, after: Option<i64>) -> Result<Follower<FeedChange>, Error> {
         let node = self.node()?;
-        node.upgrades.check_serving()?;
+        node.upgrades.check(Replica::Serving)?;
         let feed = node.feeds.find(name)?;
         if node.upgrades.coming().is_some() {
             node.app_db.linearize().await?;
@@ -488,25 +483,6 @@ impl State {
         &self.0.stopping
     }
 
-    /// While this is true, a daemon without a cluster is not ready.
-    pub(crate) fn awaits_bootstrap(&self) -> &watch::Sender<bool> {
-        &self.0.awaits_bootstrap
-    }
-
-    /// Whether the hook `on_start` is done.
-    pub(crate) fn is_started(&self) -> bool {
-        self.0.started.is_cancelled()
-    }
-
-    pub(crate) fn set_started(&self) {
-        self.0.started.cancel();
-    }
-
-    /// Completes when the hook `on_start` is done.
-    pub(crate) async fn has_started(&self) {
-        self.0.started.cancelled().await;
-    }
-
     /// Keeps the member's name and address on the status page.
     pub(crate) fn set_left_behind(&self, node: &Node) {
         self.0.left_behind.get_or_init(|| (node.name.clone(), node.address));
@@ -520,7 +496,7 @@ impl State {
         status.name = member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string());
         status.address = member.map(|(_, address)| address);
         status.version.clone_from(&self.settings().version);
-        status.ready = self.is_member() && self.is_started() && !self.stopping().is_cancelled();
+        status.ready = self.member().is_ok() && self.check(Need::Started).is_ok() && !self.stopping().is_cancelled();
         status.extensions = self.extensions();
         status
     }

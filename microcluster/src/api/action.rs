@@ -20,11 +20,12 @@ use self::access::Access;
 use self::layers::Layers;
 use crate::api::{
     self, BodyRules, Capacity, Confirmation, IntoOperation, ListenerKind, OnDisconnect, OpenApiOperation, OwnInputs,
-    Owner, Phase, Placement, Route, RouteAccess, Tracking, Users, Visibility, WhileStopping, erase,
+    Owner, Placement, Route, RouteAccess, Tracking, Users, Visibility, WhileStopping, erase,
 };
 use crate::error::Error;
+use crate::membership::upgrade::Replica;
 use crate::retries::{OnceEvidence, with_tracking};
-use crate::state::State;
+use crate::state::{Need, State};
 
 /// A handler with its access rule and other options. Create one with [`action`], or from a whole service with
 /// [`service`].
@@ -268,7 +269,7 @@ impl Action {
 
     /// Allows the action to run before the daemon is a member. By default such requests receive a 503.
     pub fn allowed_before_init(self) -> Action {
-        self.with(|route| route.phase = Phase::Always)
+        self.with(|route| route.need = Need::Nothing)
     }
 
     /// Allows the action to run during shutdown, until the listener closes: during
@@ -352,7 +353,7 @@ impl Action {
         let mistakes = [
             (method.is_none(), "a mounted service is cancelled when its client leaves; use an endpoint"),
             (method == Some(&Method::GET), "a GET changes nothing; use POST, PUT, PATCH or DELETE"),
-            (self.route.phase == Phase::Always, "records need a cluster; remove allowed_before_init()"),
+            (self.route.need == Need::Nothing, "records need a cluster; remove allowed_before_init()"),
             (is_tracked && self.route.is_idempotent, "idempotent() contradicts tracked() and exclusive(); remove one"),
             (is_tracked && takes_once, "`Once` and tracked() would both record the key; remove one"),
             (self.has_two_locks, "an action can have only one lock; remove one exclusive()"),
@@ -385,7 +386,7 @@ impl Action {
             users: Users::None,
             check: None,
             preflight: None,
-            phase: Phase::Current,
+            need: Need::Member(Replica::Serving),
             stop: WhileStopping::Rejected,
             placement: Placement::Here,
             own_inputs,

@@ -13,12 +13,14 @@ use super::route::{
     Capacity, Confirmation, Forwarder, ListenerKind, OnDisconnect, OwnInputs, Owner, Placement, Tracking, UNIX,
     UNIX_AND_TLS, Visibility, WhileStopping,
 };
+use crate::membership::upgrade::Replica;
+use crate::state::Need;
 
 pub(crate) use super::chapter::Chapter;
 pub(crate) use super::limits::body_limits::{CERTIFICATE_BODY_MAX, CONTROL_BODY_MAX, SQL_BODY_MAX};
 pub(crate) use super::openapi::Success;
 pub(crate) use super::rbac::{APPROVERS, VIEWERS};
-pub(crate) use super::route::{EVERYWHERE, Phase, Route, RouteAccess, TLS};
+pub(crate) use super::route::{EVERYWHERE, Route, RouteAccess, TLS};
 
 /// The errors of a list with `?filter=`.
 pub(crate) const FILTER_ERRORS: &[(u16, &str)] = &[
@@ -53,7 +55,7 @@ pub(crate) fn core_action<M>(method: Method, path: &'static str, handler: impl I
         route.method = Some(method);
         route.path = Cow::Borrowed(path);
         route.listeners = Cow::Borrowed(UNIX_AND_TLS);
-        route.phase = Phase::Member;
+        route.need = Need::Member(Replica::Converted);
         route.stop = WhileStopping::UntilClosed;
         route.capacity = Capacity::Exempt;
         route.visibility = Visibility::Logged;
@@ -94,8 +96,8 @@ impl Action {
         self.with(|route| route.users = Users::All)
     }
 
-    pub(crate) fn phase(self, phase: Phase) -> Action {
-        self.with(|route| route.phase = phase)
+    pub(crate) fn need(self, need: Need) -> Action {
+        self.with(|route| route.need = need)
     }
 
     pub(crate) fn leader_through(self, forwarder: Forwarder) -> Action {

@@ -27,7 +27,7 @@ use super::rbac::Users;
 use super::slots::ConnectionSlot;
 use super::streams::websocket_close::StreamOwner;
 use crate::error::Error;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::support::fair_share::ClientKey;
 use crate::support::runtimes::WatchedHandler;
 use openapi_operation::OpenApiOperation;
@@ -132,22 +132,6 @@ pub(crate) enum RouteAccess {
     Token,
     /// The control socket alone.
     Socket,
-}
-
-/// The states of the daemon in which a route is served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    Always,
-    /// Member, or joiner whose listener is open already.
-    Joining,
-    /// Member, even before its cluster is converted. The handler must work with the tables of every release.
-    Converting,
-    /// Member of a cluster at the version floor or above, even while it waits for an upgrade.
-    Member,
-    /// As [`Phase::Current`], and also while an upgrade fails, because the request can fix the cause.
-    CurrentOrFailedUpgrade,
-    /// Member whose database has the schema that the application needs.
-    Current,
 }
 
 /// Whose route it is.
@@ -265,7 +249,7 @@ pub(crate) struct Route {
     pub check: Option<AccessCheck>,
     /// For a mounted service: the route that serves a CORS preflight which this one rejects.
     pub preflight: Option<Arc<Route>>,
-    pub phase: Phase,
+    pub need: Need,
     pub stop: WhileStopping,
     pub placement: Placement,
     pub own_inputs: OwnInputs,

@@ -20,7 +20,7 @@ use crate::db::{self, Consistency};
 use crate::error::{Chain, Error};
 use crate::membership::observation::fan_out;
 use crate::membership::tables::members;
-use crate::membership::upgrade::Upgrades;
+use crate::membership::upgrade::{Replica, Upgrades};
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_pem_file, remove_file, sync_directory};
 use crate::state_files;
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
@@ -99,7 +99,7 @@ impl Periodic for RenewalCheck {
     }
 
     async fn run(&mut self) -> Attempt {
-        self.upgrades.wait_until_usable().await;
+        self.upgrades.wait_for(Replica::CaughtUp).await;
         let certificates = &self.certificates;
         self.period = match certificates.renew_if_due().await {
             Ok(()) => {

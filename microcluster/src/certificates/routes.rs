@@ -5,16 +5,15 @@ use microcluster_client::{
     CaUpdate, CertificateKind, CertificateRenewal, ClusterTrust, Empty, KeyPair, Name, RenewedCertificate, Timestamp,
 };
 
-use crate::api::core_action::{
-    CERTIFICATE_BODY_MAX, Chapter, Phase, Route, core_action, delete, get, patch, post, put,
-};
+use crate::api::core_action::{CERTIFICATE_BODY_MAX, Chapter, Route, core_action, delete, get, patch, post, put};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName, StrictBody};
 use crate::certificates::servers::ServerCertificateError;
 use crate::certificates::tls::{self, Certificate, SharedPair, check, listener_names};
 use crate::certificates::{CLUSTER, SERVER};
 use crate::error::{Error, Result};
-use crate::state::State;
+use crate::membership::upgrade::Replica;
+use crate::state::{Need, State};
 use crate::tasks::blocking;
 
 /// Longest name of a server with its own certificate, because files are named after the server.
@@ -84,7 +83,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .fails(400, "A name is reserved or a wildcard address, or there are more than 100.")
             .fails(409, "The CA is disabled or inactive, or a name to remove was not added.")
             .fails(409, "The CA cannot be enabled, because the cluster certificate was supplied by an operator."),
-        core_action(Method::POST, "/core/internal/certificates", certificates_nudge).phase(Phase::Converting),
+        core_action(Method::POST, "/core/internal/certificates", certificates_nudge).need(Need::Member(Replica::Open)),
     ])
 }
 
@@ -190,7 +189,7 @@ async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
 /// For the routes that also serve a daemon which is not a member.
 fn check_converted(state: &State) -> Result<()> {
     if let Ok(node) = state.node() {
-        node.upgrades.check_converted()?;
+        node.upgrades.check(Replica::Converted)?;
     }
     Ok(())
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use super::CoreShared;
-use super::after_conversion::AfterConversion;
 use super::dns_refresh::follow_host;
 use super::phases::advance_phases;
 use super::second_cluster_guard::WatchingResolver;
@@ -20,7 +20,6 @@ use crate::certificates::{install_certificates, rotate_member_certificate};
 use crate::config::MemberConfig;
 use crate::daemon::vacuum::vacuum_when_due;
 use crate::db::{AsInternal, Database, Internal, Options, RaftState, Timings};
-use crate::hooks::Runner;
 use crate::membership::changes::{announce_address, maintain_machines, reconcile_membership};
 use crate::membership::hooks::heartbeat::send_heartbeats;
 use crate::membership::local::{LocalMember, Peers};
@@ -30,14 +29,14 @@ use crate::membership::observation::trust::{discover_peers, refresh_trust_store,
 use crate::membership::tables::schema;
 use crate::membership::tables::versions::Versions;
 use crate::membership::trust_store::Trust;
-use crate::membership::upgrade::{coordinate_upgrades, serves_since};
-use crate::module::{NodeContext, Start};
+use crate::membership::upgrade::{Replica, coordinate_upgrades, serves_since};
+use crate::module::NodeContext;
 use crate::node::{Node, NodeParts};
 use crate::repair::divergence_check::{detect_divergence, follow_comparisons};
 use crate::repair::rebuild::rebuild_when_permitted;
 use crate::repair::recovery_counters::record_recovery_counters;
 use crate::retries::{close_records, expire_records};
-use crate::state::{InitError, Order, State};
+use crate::state::{InitError, Need, Order, State};
 use crate::supervisor::Task;
 use crate::support::runtimes::Runtimes;
 use crate::tasks::Tasks;
@@ -60,15 +59,6 @@ pub(crate) struct MemberIdentity {
     pub is_member: bool,
     pub trust: Trust,
     pub cluster: KeyPair,
-}
-
-/// The values from which a background task starts, and restarts after a panic.
-#[derive(Clone)]
-struct TaskContext {
-    state: State,
-    node: Arc<Node>,
-    hooks: Runner,
-    tasks: Tasks,
 }
 
 impl RunningMember {
@@ -166,60 +156,10 @@ impl CoreShared {
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
         let tasks = Tasks::new("background tasks");
         self.servers.attach(node);
-        self.spawn_node_tasks(node, &tasks);
+        self.spawn_node_tasks(&NodeContext { state: self.state.clone(), node: node.clone(), tasks: tasks.clone() });
         *self.running.lock().await = Some(RunningMember { node: node.clone(), listener, tasks });
         self.state.set_node(Some(node.clone()));
         Ok(())
-    }
-
-    /// Starts the tasks that a joiner needs too.
-    fn spawn_node_tasks(&self, node: &Arc<Node>, tasks: &Tasks) {
-        let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
-        let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
-        supervisor.spawn(tasks, "trust store", &node.trust_refresher, refresh_trust_store);
-        supervisor.spawn(tasks, "peer discovery", &node.trust_refresher, |refresher, _| discover_peers(refresher));
-        supervisor.spawn(tasks, "cluster time", &node.liveness, correct_clock_skew);
-        supervisor
-            .spawn(tasks, "users", node, |node, task| refresh_users(node.users.clone(), node.liveness.clone(), task));
-        supervisor.spawn(tasks, "certificates", &node.certificates, install_certificates);
-        converted.spawn("certificate renewal", node, |node, task| {
-            rotate_member_certificate(node.certificates.clone(), node.upgrades.clone(), task)
-        });
-        let servers = self.servers.clone();
-        supervisor.spawn(tasks, "servers", node, move |node, task| reconcile_servers(servers.clone(), node, task));
-        converted.spawn("failure domain", node, |node, task| {
-            publish_failure_domain(node.local.clone(), node.config.clone(), task)
-        });
-        converted
-            .spawn("membership", &context, |it, task| reconcile_membership(it.node.membership.clone(), it.tasks, task));
-        let Runtimes { app, control, .. } = self.state.runtimes();
-        let heartbeats = supervisor.restarting("heartbeats", &context, move |it, task| {
-            let interval = it.state.settings().heartbeat_interval;
-            let ships_log = it.state.settings().ships_log;
-            send_heartbeats(it.node.hooks.clone(), interval, ships_log, it.tasks, app.clone(), task)
-        });
-        tasks.spawn_on(&control, "heartbeats", converted.delay(heartbeats));
-        supervisor.spawn(tasks, "disk probe", &context, |it, task| async move {
-            probe_disk(&it.node.system_db, it.state.settings().heartbeat_interval, &task).await;
-        });
-        let interval = self.state.settings().verify_interval;
-        converted.spawn("verification", node, move |node, task| {
-            detect_divergence(node.local.clone(), node.upgrades.clone(), interval, task)
-        });
-        supervisor.spawn(tasks, "upgrades", &context, run_upgrades);
-        supervisor.spawn(tasks, "phases", &context, |it, task| advance_phases(it.state, it.node, task));
-        converted.spawn("operations", &context, |it, task| close_records(it.state, it.node, task));
-        converted.spawn("operation expiry", &context, |it, task| expire_records(it.state, it.node, task));
-        converted.spawn("vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));
-        let counters = [self.state.components().counters.clone(), node.history_counters()].concat();
-        converted.spawn("counters", node, move |node, task| {
-            record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters.clone(), task)
-        });
-        supervisor.spawn(tasks, "database watch", &context, |it, _| {
-            watch_database(it.node.system_db.clone(), it.state, it.tasks)
-        });
-        supervisor.spawn(tasks, "quorum watch", &node.system_db, |db, _| retry_after_outages(db));
-        self.spawn_module_tasks(&[Start::Listening, Start::Converted], node, tasks);
     }
 
     /// The last step of a bootstrap, a join and a start.
@@ -227,75 +167,144 @@ impl CoreShared {
         node.certificates.back_up_own().await;
         self.servers.forget_pre_init().await;
         self.stop_pre_init().await;
-        self.watch_membership(node).await;
         node.wake_reconciler();
     }
 
-    /// Starts the tasks that run only once a bootstrap or a join is complete.
-    async fn watch_membership(&self, node: &Arc<Node>) {
-        let running = self.running.lock().await;
-        let Some(RunningMember { tasks, .. }) = &*running else { return };
-        let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
-        let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
-        supervisor.spawn(tasks, "address", &context, |it, task| async move {
+    fn spawn_node_tasks(&self, context: &NodeContext) {
+        self.spawn_early_tasks(context);
+        self.spawn_converted_tasks(context);
+        self.spawn_member_tasks(context);
+        for (need, task) in &self.system.node_tasks {
+            let run = task.run.clone();
+            context.spawn(task.name, *need, move |context, task| run(context, task));
+        }
+    }
+
+    /// The tasks that lead to the conversion of an older cluster, or show its state.
+    fn spawn_early_tasks(&self, context: &NodeContext) {
+        let need = Need::Node(Replica::Open);
+        context.spawn("trust store", need, |it, task| refresh_trust_store(it.node.trust_refresher.clone(), task));
+        context.spawn("peer discovery", need, |it, _| discover_peers(it.node.trust_refresher.clone()));
+        context.spawn("cluster time", need, |it, task| correct_clock_skew(it.node.liveness.clone(), task));
+        context.spawn("users", need, |it, task| refresh_users(it.node.users.clone(), it.node.liveness.clone(), task));
+        context.spawn("certificates", need, |it, task| install_certificates(it.node.certificates.clone(), task));
+        let servers = self.servers.clone();
+        context.spawn("servers", need, move |it, task| reconcile_servers(servers.clone(), it.node, task));
+        context.spawn("disk probe", need, |it, task| async move {
+            probe_disk(&it.node.system_db, it.state.settings().heartbeat_interval, &task).await;
+        });
+        context.spawn("upgrades", need, run_upgrades);
+        context.spawn("phases", need, |it, task| advance_phases(it.state, it.node, task));
+        context.spawn("database watch", need, |it, _| watch_database(it.node.system_db.clone(), it.state, it.tasks));
+        context.spawn("quorum watch", need, |it, _| retry_after_outages(it.node.system_db.clone()));
+    }
+
+    /// The tasks that rely on the tables of the previous release, and that a joiner needs too.
+    fn spawn_converted_tasks(&self, context: &NodeContext) {
+        let need = Need::Node(Replica::Converted);
+        context.spawn("certificate renewal", need, |it, task| {
+            rotate_member_certificate(it.node.certificates.clone(), it.node.upgrades.clone(), task)
+        });
+        context.spawn("failure domain", need, |it, task| {
+            publish_failure_domain(it.node.local.clone(), it.node.config.clone(), task)
+        });
+        context.spawn("membership", need, |it, task| reconcile_membership(it.node.membership.clone(), it.tasks, task));
+        let Runtimes { app, control, .. } = self.state.runtimes();
+        let heartbeats = self.state.supervisor().restarting("heartbeats", context, move |it, task| {
+            let interval = it.state.settings().heartbeat_interval;
+            let ships_log = it.state.settings().ships_log;
+            send_heartbeats(it.node.hooks.clone(), interval, ships_log, it.tasks, app.clone(), task)
+        });
+        context.tasks.spawn_on(&control, "heartbeats", context.clone().run_when(need, heartbeats));
+        context.spawn("verification", need, |it, task| {
+            detect_divergence(
+                it.node.local.clone(),
+                it.node.upgrades.clone(),
+                it.state.settings().verify_interval,
+                task,
+            )
+        });
+        context.spawn("operations", need, |it, task| close_records(it.state, it.node, task));
+        context.spawn("operation expiry", need, |it, task| expire_records(it.state, it.node, task));
+        context.spawn("vacuum", need, |it, task| vacuum_when_due(it.node.system_db.clone(), it.node.id, task));
+        let counters = [self.state.components().counters.clone(), context.node.history_counters()].concat();
+        context.spawn("counters", need, move |it, task| {
+            record_recovery_counters(it.node.system_db.clone(), it.node.upgrades.clone(), counters.clone(), task)
+        });
+    }
+
+    /// The tasks that run only once a bootstrap or a join is complete.
+    fn spawn_member_tasks(&self, context: &NodeContext) {
+        let (member, converted) = (Need::Member(Replica::Open), Need::Member(Replica::Converted));
+        context.spawn("address", member, |it, task| async move {
             let fatal = announce_address(it.node.announcer.clone(), task).await;
             it.state.report(Order::Fail(fatal)).await;
         });
-        converted.spawn("late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
-        converted.spawn("newer members", &context, |it, task| watch_versions(it.hooks, it.state, it.node, task));
-        let has_migrations = !self.state.components().schema.is_empty() || !self.state.settings().modules.is_empty();
-        if has_migrations {
-            converted.spawn("foreign keys", &context, |it, task| async move {
-                it.node.upgrades.wait_until_upgraded().await;
-                // This read fails only where the application's reads fail too.
-                for (child, parent) in it.node.system_db.internal().dangling_foreign_keys().await.unwrap_or_default() {
-                    task.warn(&format!(
-                        "a foreign key of {child:?} refers to {parent:?}, which does not exist, so inserts will fail; \
-                         add a migration that creates that table or corrects the key"
-                    ));
-                }
-            });
-        }
-        converted.spawn("machines", &node.membership, maintain_machines);
-        converted.spawn("comparison results", &node.local, follow_comparisons);
         // Report a condemnation from before this point again, because only a member can start a rebuild.
-        let condemnation = node.system_db.internal().condemnation().borrow().clone();
-        if let Some(reason) = condemnation {
-            let state = self.state.clone();
-            tasks.spawn_until_stop("condemnation", async move { state.report(Order::Rebuild(reason)).await });
-        }
-        supervisor.spawn(tasks, "rebuild turn", &context, |it, _| rebuild_when_permitted(it.state, it.node));
-        converted.spawn("index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
-        supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));
-        supervisor.spawn(tasks, "removal detection", &context, |it, _| async move {
+        context.spawn("condemnation", member, |it, _| async move {
+            let condemnation = it.node.system_db.internal().condemnation().borrow().clone();
+            if let Some(reason) = condemnation {
+                it.state.report(Order::Rebuild(reason)).await;
+            }
+        });
+        context.spawn("rebuild turn", member, |it, _| rebuild_when_permitted(it.state, it.node));
+        context.spawn("DNS name", member, |it, task| follow_host(it.state, it.node, task));
+        context.spawn("removal detection", member, |it, _| async move {
             if removal_found(it.node.trust_refresher.clone()).await {
                 it.state.report(Order::Leave(it.node.id)).await;
             }
         });
-        self.spawn_module_tasks(&[Start::Member], node, tasks);
-    }
-
-    /// Spawns the tasks of the built-in modules that have one of these start conditions.
-    fn spawn_module_tasks(&self, starts: &[Start], node: &Arc<Node>, tasks: &Tasks) {
-        let context = NodeContext { state: self.state.clone(), node: node.clone(), tasks: tasks.clone() };
-        let converted = AfterConversion::new(self.state.supervisor(), node, tasks);
-        for (start, task) in self.system.node_tasks.iter().filter(|it| starts.contains(&it.0)) {
-            let run = task.run.clone();
-            let run = move |context, task| run(context, task);
-            match start {
-                Start::Listening => self.state.supervisor().spawn(tasks, task.name, &context, run),
-                Start::Converted | Start::Member => converted.spawn(task.name, &context, run),
-            }
+        let hooks = self.hooks.clone();
+        context.spawn("late hooks", converted, move |it, task| {
+            hooks.clone().deliver_missed_changes(it.state, it.node, task)
+        });
+        let hooks = self.hooks.clone();
+        context
+            .spawn("newer members", converted, move |it, task| watch_versions(hooks.clone(), it.state, it.node, task));
+        context.spawn("machines", converted, |it, task| maintain_machines(it.node.membership.clone(), task));
+        context.spawn("comparison results", converted, |it, task| follow_comparisons(it.node.local.clone(), task));
+        context.spawn("index mismatches", converted, |it, task| it.node.source_check.clone().compare_mismatches(task));
+        if !self.state.components().schema.is_empty() || !self.state.settings().modules.is_empty() {
+            context.spawn("foreign keys", Need::Member(Replica::Upgraded), warn_of_dangling_foreign_keys);
         }
     }
+}
 
-    fn task_context(&self, node: &Arc<Node>, tasks: &Tasks) -> TaskContext {
-        TaskContext { state: self.state.clone(), node: node.clone(), hooks: self.hooks.clone(), tasks: tasks.clone() }
+impl NodeContext {
+    /// Spawns a task that starts once the need is met, restarts after a panic, and stops with the node.
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &str,
+        need: Need,
+        run: impl Fn(NodeContext, Arc<Task>) -> F + Send + 'static,
+    ) {
+        let supervised = self.state.supervisor().restarting(name, self, run);
+        self.tasks.spawn_until_stop("supervisor", self.clone().run_when(need, supervised));
+    }
+
+    async fn run_when(self, need: Need, task: BoxFuture<'static, ()>) {
+        match need {
+            // A node's own tasks can use it in every state, also before the other members may.
+            Need::Node(replica) => self.node.upgrades.wait_for(replica).await,
+            // The tasks stop before the next node opens, so the member is their own node.
+            _ => self.state.wait_for(need).await,
+        }
+        task.await;
+    }
+}
+
+async fn warn_of_dangling_foreign_keys(NodeContext { node, .. }: NodeContext, task: Arc<Task>) {
+    // This read fails only where the application's reads fail too.
+    for (child, parent) in node.system_db.internal().dangling_foreign_keys().await.unwrap_or_default() {
+        task.warn(&format!(
+            "a foreign key of {child:?} refers to {parent:?}, which does not exist, so inserts will fail; add a \
+             migration that creates that table or corrects the key"
+        ));
     }
 }
 
 /// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
-async fn run_upgrades(TaskContext { state, node, .. }: TaskContext, task: Arc<Task>) {
+async fn run_upgrades(NodeContext { state, node, .. }: NodeContext, task: Arc<Task>) {
     if let Err(too_old) = coordinate_upgrades(node.upgrades.clone(), task).await {
         state.report(Order::StayBehind(too_old)).await;
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use crate::db::{Consistency, Watch};
 use crate::membership::local::phase::{Phase, PhaseChanges};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::{Lifecycle, State};
+use crate::state::{Need, State};
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// How long a starting member looks for a quorum before it counts as isolated.
@@ -17,12 +18,12 @@ const QUORUM_WAIT: Duration = Duration::from_secs(1);
 pub(super) async fn advance_phases(state: State, node: Arc<Node>, task: Arc<Task>) {
     let advance = async {
         // This task stops before the next node opens, so the member is its own node.
-        state.until(|now| now == Lifecycle::Member).await;
+        state.wait_for(Need::Member(Replica::Open)).await;
         tokio::select! {
             () = catch_up(&node) => node.phase.advance(Phase::Readable),
             never = notice_isolation(&node) => match never {},
         }
-        state.has_started().await;
+        state.wait_for(Need::Started).await;
         let reservations = node.system_db.watch_rows(["core_cluster_settings"]);
         task.repeat(RemovalWatch { node: &node, reservations, phase: node.phase.changes() }).await;
     };
@@ -32,8 +33,7 @@ pub(super) async fn advance_phases(state: State, node: Arc<Node>, task: Arc<Task
 
 /// A member that was down must not apply outdated rows to its machine.
 async fn catch_up(node: &Node) {
-    node.upgrades.wait_until_usable().await;
-    node.wait_while_withdrawn().await;
+    node.upgrades.wait_for(Replica::Readable).await;
     // The task "trust store" reports a failure, and tries again.
     node.trust_refresher.refresh().await.ok();
     node.trust.watch().wait_for(|trusted| trusted.members().any(|member| member.name == node.name)).await.ok();

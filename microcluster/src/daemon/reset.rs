@@ -7,7 +7,7 @@ use super::turn::{Halt, Outcome, Turn};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
 use crate::membership::hooks::calls::HookError;
-use crate::state::{InitError, Lifecycle, Order};
+use crate::state::{InitError, Lifecycle, Need, Order};
 use crate::tasks::blocking;
 
 impl CoreShared {
@@ -27,7 +27,7 @@ impl CoreShared {
         let hooks = &self.hooks;
         let is_recorded = self.record_own_removal(force).await;
         // If `on_start` has not finished yet, it will run anyway, so the hooks need no restart.
-        let restarts_hooks = self.state.settings().restart_hooks && self.state.is_started();
+        let restarts_hooks = self.state.settings().restart_hooks && self.state.check(Need::Started).is_ok();
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
             if let Err(e) = hooks.run(&self.state, node, Event::OnStop).await {
@@ -54,7 +54,7 @@ impl CoreShared {
 
     /// Runs `on_start` again after a reset.
     async fn restart_hooks(self: Arc<Self>) {
-        self.state.until(|now| now != Lifecycle::Resetting).await;
+        self.state.leaves(Lifecycle::Resetting).await;
         if let Err(e) = self.hooks.run(&self.state, None, Event::OnStart).await
             && !matches!(e, HookError::Stopped { .. })
         {

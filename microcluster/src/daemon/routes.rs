@@ -13,6 +13,7 @@ use crate::api::extract::{Flags, StrictBody};
 use crate::db::Duty;
 use crate::error::{Error, Result};
 use crate::membership::member_config::Missing;
+use crate::membership::upgrade::Replica;
 use crate::state::{LifecycleError, Need, State};
 
 /// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect immediately, so the flag
@@ -120,18 +121,17 @@ async fn server_show(state: State) -> ApiResponse<ServerStatus> {
 
 /// Whether the daemon has started, and has a quorum if it is a member.
 async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
-    // Read this first, because the lifecycle has changed by the time that it is reset.
-    let awaits_bootstrap = *state.awaits_bootstrap().borrow();
+    // Read this first, because the lifecycle has changed by the time that it is met.
+    let attempted = state.check(Need::BootstrapAttempt);
     let member = state.member();
     // A member that waits for an upgrade has not started either, but this error says why.
     if let Ok(node) = &member {
-        node.upgrades.check_serving()?;
+        node.upgrades.check(Replica::Serving)?;
     }
     match member {
         Err(LifecycleError::LeftBehind) => Err(LifecycleError::LeftBehind.into()),
-        _ if !state.is_started() => Err(LifecycleError::Starting.into()),
-        Err(LifecycleError::Uninitialised) if awaits_bootstrap => Err(LifecycleError::Starting.into()),
-        Err(LifecycleError::Uninitialised) => Ok(EMPTY),
+        _ if state.check(Need::Started).is_err() => Err(LifecycleError::Starting.into()),
+        Err(LifecycleError::Uninitialised) => Ok(attempted.map(|()| EMPTY)?),
         Ok(node) => {
             let (has_quorum, condition) = node.quorum_and_condition().await;
             let ready = match condition.check(Duty::FinishStart) {
@@ -192,8 +192,8 @@ async fn servers_move(
 }
 
 async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerReport>>> {
-    // In the other phases, the daemon may not have its configuration at hand.
-    if state.lifecycle().allows(Need::NoCluster).is_err() {
+    // In the other states, the daemon may not have its configuration at hand.
+    if state.check(Need::NoCluster).is_err() {
         state.node()?;
     }
     state.reload_server_certificates().await;

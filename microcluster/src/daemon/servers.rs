@@ -327,7 +327,7 @@ impl Periodic for CertificateReload<'_> {
 
     async fn run(&mut self) -> Attempt {
         self.servers.reload_certificates().await;
-        if self.servers.state.lifecycle().allows(Need::NoCluster).is_err() || self.task.is_backing_off() {
+        if self.servers.state.check(Need::NoCluster).is_err() || self.task.is_backing_off() {
             return Attempt::Skipped;
         }
         let are_open = self.servers.open_each_pre_init().await.is_empty();

@@ -9,6 +9,7 @@ use crate::hooks::Event;
 use crate::membership::changes::StopIntent;
 use crate::membership::local::phase::Phase;
 use crate::modules::jobs::GRACE;
+use crate::state::Need;
 use crate::tasks::blocking;
 
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
@@ -111,7 +112,7 @@ impl CoreShared {
     }
 
     async fn on_stop(&self) {
-        if !self.state.is_started() {
+        if self.state.check(Need::Started).is_err() {
             return;
         }
         if let Err(e) = self.hooks.run_within(&self.state, None, Event::OnStop, self.stop_hook_timeout()).await {

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::systemd;
 use crate::db::AsInternal;
 use crate::membership::changes::StopIntent;
-use crate::state::{State, incident_metrics};
+use crate::state::{Need, State, incident_metrics};
 
 /// How often clients are released again, and the open transactions are counted.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ async fn release_clients(state: &State) {
     let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
     let Ok(node) = state.node() else { return };
     let health = &state.components().health;
-    if delay.is_zero() || !state.is_started() {
+    if delay.is_zero() || state.check(Need::Started).is_err() {
         return;
     }
     tracing::info!(?delay, "draining: /readyz fails, and requests are still served");

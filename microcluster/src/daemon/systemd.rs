@@ -6,7 +6,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 use std::{env, io};
 
-use crate::state::State;
+use crate::state::{Need, State};
 
 /// How many notifications are sent within the watchdog's timeout, so that some may be late or lost.
 const NOTIFICATIONS_PER_TIMEOUT: u32 = 4;
@@ -20,15 +20,14 @@ pub(super) fn ready(state: &State) {
         // The runtime owns this task, and cancels it when it shuts down.
         state.runtimes().control.spawn(feed_watchdog(state.clone(), timeout, Armed));
     }
-    let (mut awaits_bootstrap, stopping) = (state.awaits_bootstrap().subscribe(), state.stopping().clone());
-    if !*awaits_bootstrap.borrow() {
+    if state.check(Need::BootstrapAttempt).is_ok() {
         return tell("READY=1");
     }
+    let (state, app) = (state.clone(), state.runtimes().app);
     // The daemon's stop cancels this task.
-    state.runtimes().app.spawn(stopping.run_until_cancelled_owned(async move {
-        if awaits_bootstrap.wait_for(|awaits| !awaits).await.is_ok() {
-            tell("READY=1");
-        }
+    app.spawn(state.stopping().clone().run_until_cancelled_owned(async move {
+        state.wait_for(Need::BootstrapAttempt).await;
+        tell("READY=1");
     }));
 }
 

@@ -8,7 +8,7 @@ use crate::error::Chain;
 use crate::hooks::{Event, Runner};
 use crate::membership::tables::members;
 use crate::node::Node;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 
 /// The pause between two runs of the hook.
@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Watches the versions of the other members until this one stops.
 pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>, task: Arc<Task>) {
-    state.has_started().await;
+    state.wait_for(Need::Started).await;
     let changes = node.system_db.watch_rows(["core_cluster_members"]);
     let hook = UpgradeHook { hooks, state };
     task.repeat(VersionCheck { hook, node, changes, is_behind: false, has_failed: false }).await;

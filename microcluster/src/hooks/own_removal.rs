@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::order_and_failures::Event;
 use super::reconciler::BACKOFF;
 use super::runner::Runner;
-use crate::state::{InitError, Lifecycle, State};
+use crate::state::{InitError, Need, State};
 use crate::state_dir::StateDir;
 use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::blocking;
@@ -36,14 +36,14 @@ impl Runner {
 
     /// Repeats [`Runner::finish_own_removal`] after `on_start`, until it succeeds.
     pub async fn retry_own_removal(self, state: State, task: Arc<Task>) {
-        state.has_started().await;
+        state.wait_for(Need::Started).await;
         task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::reported_elsewhere(BACKOFF) });
         // The hook may have just failed.
         tokio::time::sleep(BACKOFF.limit()).await;
         loop {
             // During a reset, the file is there before the hook is due.
-            state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member)).await;
-            if state.is_member() || task.note(self.finish_own_removal(&state).await).is_some() {
+            state.wait_for(Need::NoChange).await;
+            if state.member().is_ok() || task.note(self.finish_own_removal(&state).await).is_some() {
                 return;
             }
             task.retry_due().await;

@@ -19,8 +19,9 @@ use crate::membership::hooks::calls::HookError;
 use crate::membership::hooks::known_members::{DueHook, read_members};
 use crate::membership::tables::departures;
 use crate::membership::tables::members::JoinId;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::supervisor::{RetryPolicy, Task};
 
 /// The member list, and the cluster's level.
@@ -46,11 +47,11 @@ impl Runner {
         if !self.is_reconciling() {
             return;
         }
-        state.has_started().await;
+        state.wait_for(Need::Started).await;
         task.set_policy(RetryPolicy::reported_elsewhere(BACKOFF));
         let mut changes = node.system_db.watch_rows(TABLES);
         loop {
-            node.upgrades.wait_until_serving().await;
+            node.upgrades.wait_for(Replica::Connected).await;
             let retries = !task.is_backing_off();
             if self.reconcile(&state, &node, retries).await {
                 task.succeeded();

@@ -21,8 +21,9 @@ use crate::error::{Chain, Error};
 use crate::membership::hooks::calls::{HookError, NodeHooks};
 use crate::membership::observation::liveness::RoleChanges;
 use crate::membership::tables::members::JoinId;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::{Freshness, State};
+use crate::state::{Freshness, Need, State};
 use crate::support::runtimes::Runtimes;
 use crate::tasks::panic_message;
 
@@ -260,7 +261,8 @@ struct ForNode {
 impl ForNode {
     /// A member that has started lacks the record only for a moment, when its cluster reaches the level for it.
     fn uses_record(&self, node: &Node) -> bool {
-        self.runner.is_reconciling() && (!self.state.is_started() || node.known_members.record().is_some())
+        self.runner.is_reconciling()
+            && (self.state.check(Need::Started).is_err() || node.known_members.record().is_some())
     }
 }
 
@@ -268,7 +270,7 @@ impl NodeHooks for ForNode {
     fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
             let node = self.node.upgrade();
-            if let Some(Err(waits)) = node.as_ref().map(|node| node.upgrades.check_serving()) {
+            if let Some(Err(waits)) = node.as_ref().map(|node| node.upgrades.check(Replica::Serving)) {
                 if matches!(hook, Hook::PreRemove(_)) {
                     return Err(HookError::AWAITS_UPGRADE);
                 }
@@ -287,7 +289,11 @@ impl NodeHooks for ForNode {
             match self.node.upgrade().filter(|node| self.uses_record(node)) {
                 None => self.run(hook).await,
                 // The reconciler runs the hook once the application has started.
-                Some(node) if !self.state.is_started() || node.upgrades.check_serving().is_err() => Ok(()),
+                Some(node)
+                    if self.state.check(Need::Started).is_err() || node.upgrades.check(Replica::Serving).is_err() =>
+                {
+                    Ok(())
+                }
                 Some(node) => self.runner.announce(&self.state, &node, &hook, join).await,
             }
         })
@@ -295,7 +301,7 @@ impl NodeHooks for ForNode {
 
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
-            let Some(node) = self.node.upgrade().filter(|node| node.upgrades.check_serving().is_ok()) else {
+            let Some(node) = self.node.upgrade().filter(|node| node.upgrades.check(Replica::Serving).is_ok()) else {
                 return Ok(());
             };
             self.runner.run(&self.state, Some(node), Event::OnHeartbeat { roles }).await

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::db::{self, Database, LogChunk, Statement};
-use crate::membership::upgrade::Upgrades;
+use crate::membership::upgrade::{Replica, Upgrades};
 
 /// How long a confirmed write counts as evidence.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ impl HealthProbe {
     /// Confirms that a client's write through this member succeeds. Concurrent callers share one attempt.
     pub async fn test_write(&self) -> ProbeResult {
         let asked_at = Instant::now();
-        if self.upgrades.check_serving().is_err() {
+        if self.upgrades.check(Replica::Serving).is_err() {
             return ProbeResult::failed("it is waiting for an upgrade");
         }
         if !self.app_db.status().has_quorum {

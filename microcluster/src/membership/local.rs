@@ -26,8 +26,6 @@ use crate::test_breakpoints;
 /// How long the list of members waits for the leader before it shows the local replica.
 pub(crate) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
 
-const WITHDRAWAL_INTERVAL: Duration = Duration::from_millis(100);
-
 /// The maximum number of members whose addresses are sent to a client.
 const CONTACTS_MAX: usize = 16;
 
@@ -113,13 +111,6 @@ impl LocalMember {
     /// What the database knows to be wrong with this member's replica.
     pub fn replica_condition(&self) -> Condition {
         self.system_db.internal().condition()
-    }
-
-    /// Waits while this member rejects the application's reads, because its data has diverged.
-    pub async fn wait_while_withdrawn(&self) {
-        while self.system_db.internal().divergence().is_withdrawn() {
-            tokio::time::sleep(WITHDRAWAL_INTERVAL).await;
-        }
     }
 
     /// Catches up with the leader. `timeout` is for a LAN, and grows with the distance to the leader.

@@ -21,7 +21,7 @@ use microcluster_client::{
 use self::removal_forwarding::{KEEP_ROWS, MaybeBegun, follow_leader};
 use crate::api::context::RequestContext;
 use crate::api::core_action::{
-    APPROVERS, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Phase, Route, RouteAccess, Success, TLS, VIEWERS, core_action,
+    APPROVERS, CONTROL_BODY_MAX, Chapter, FILTER_ERRORS, Route, RouteAccess, Success, TLS, VIEWERS, core_action,
     delete, get, patch, put,
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
@@ -34,7 +34,8 @@ use crate::membership::filter::members_where;
 use crate::membership::hooks::calls::{Confirmation, HookRejection};
 use crate::membership::join::{Claim, ConfirmError, JoinerState, JoinerVersions};
 use crate::membership::observation::trust::Membership;
-use crate::state::{Order, State};
+use crate::membership::upgrade::Replica;
+use crate::state::{Need, Order, State};
 use crate::tasks::blocking;
 
 /// The header of a removal that must not run a recovery. Unlike a parameter, members of earlier versions ignore it.
@@ -47,7 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
     Chapter::Cluster.routes([
         // A joiner looks up the owners of unknown certificates here.
         get("/core/1.0/cluster", "List the members", members_list)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS, APPROVERS])
@@ -63,7 +64,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .fails_with(FILTER_ERRORS),
         get("/core/1.0/cluster/{name}", "Show one member", member_show)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .groups(&[VIEWERS])
             .fails(404, "There is no member of that name."),
         patch("/core/1.0/cluster/{name}", "Change a member's labels", member_change)

@@ -27,6 +27,7 @@ mod feed_triggers;
 mod journals;
 mod migration_readiness;
 mod pending_jumps;
+mod replica_needs;
 mod report;
 mod restore_epoch;
 mod sqlite_row_reconciliation;
@@ -34,11 +35,10 @@ mod version_compatibility;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, UpgradeStatus};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OnceCell, watch};
 
 use self::journals::MigrationCheck;
 use self::version_compatibility::VersionView;
@@ -54,12 +54,8 @@ use crate::modules::feeds::Feeds;
 
 pub(crate) use coordinator::coordinate_upgrades;
 pub(crate) use feed_triggers::maintain_feeds;
+pub(crate) use replica_needs::Replica;
 pub(crate) use version_compatibility::serves_since;
-
-/// The delay before a starting member tries again to catch up with its leader.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
-/// How long the member that completes an upgrade waits for the updates before its application starts without them.
-const UPDATES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This member's standing in a rolling upgrade, and the migrations that it applies as the leader.
 pub(crate) struct Upgrades {
@@ -83,6 +79,8 @@ pub(crate) struct Upgrades {
     last_check: Mutex<MigrationCheck>,
     /// Whether the replica has caught up with its leader since this process started.
     has_caught_up: AtomicBool,
+    /// Set once a wait has seen the replica at the version floor.
+    converted: OnceCell<()>,
     /// Holds the migrations of a new cluster back until it has the imported tables.
     awaits_import: AtomicBool,
     /// Whether this process has recorded its SQL functions and collations.
@@ -212,6 +210,7 @@ impl Upgrades {
             earlier_members: Mutex::default(),
             last_check: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
+            converted: OnceCell::new(),
             awaits_import: AtomicBool::new(false),
             has_declared: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::new(()),
@@ -282,16 +281,6 @@ impl Upgrades {
         Ok(standing)
     }
 
-    /// Whether the application can use the database.
-    pub fn check_serving(&self) -> Result<(), WaitsForUpgrade> {
-        match &*self.standing.borrow() {
-            Standing::Current | Standing::Ahead(_) => Ok(()),
-            Standing::Waits(waits) => Err(waits.clone()),
-            Standing::TooOld(_) => Err(WaitsForUpgrade::default()),
-            Standing::Mismatch(reason) => Err(WaitsForUpgrade { members: Vec::new(), error: Some(reason.clone()) }),
-        }
-    }
-
     /// Whether a migration has failed, or this member's migrations differ from the cluster's.
     pub fn is_stuck(&self) -> bool {
         match &*self.standing.borrow() {
@@ -319,61 +308,6 @@ impl Upgrades {
             // Below the floor, the error is advice for a conversion that needs this member.
             Standing::Waits(waits) if is_converted => waits.error.clone(),
             Standing::Current | Standing::Ahead(_) | Standing::Waits(_) | Standing::TooOld(_) => None,
-        }
-    }
-
-    /// Waits until this member has caught up and the application can use the database. The member that completes an
-    /// upgrade also waits a while for the updates, so that a script finds them when that member is ready.
-    pub async fn wait_until_usable(&self) {
-        let mut since = None;
-        loop {
-            self.wait_until_serving().await;
-            let is_patient = since.get_or_insert_with(Instant::now).elapsed() < UPDATES_TIMEOUT;
-            // The cluster may have been upgraded while this member was down.
-            if self.system_db.status().is_leader() || self.system_db.linearize().await.is_ok() {
-                let is_last = |members: &[Name]| members.iter().all(|member| *member == self.local.name);
-                match self.refresh().await {
-                    Ok(Standing::Ahead(waits)) if is_patient && waits.error.is_none() && is_last(&waits.members) => {}
-                    Ok(_) if is_patient && self.has_to_declare() => {}
-                    Ok(Standing::Current | Standing::Ahead(_)) => {
-                        return self.system_db.internal().clock_compared().await;
-                    }
-                    Ok(Standing::Waits(_) | Standing::TooOld(_) | Standing::Mismatch(_)) | Err(_) => {}
-                }
-            }
-            tokio::time::sleep(CONFIRM_PAUSE).await;
-        }
-    }
-
-    /// Waits until there is a quorum and, according to the local replica, the application can use the database.
-    pub async fn wait_until_serving(&self) {
-        self.wait_for(Standing::serves).await;
-    }
-
-    /// The same, with or without a quorum.
-    pub async fn wait_until_serving_locally(&self) {
-        // This cannot fail, because `self` owns the sender.
-        let _ = self.standing.subscribe().wait_for(Standing::serves).await;
-    }
-
-    /// Waits while only the leader's migrations keep this member from serving, unless they fail.
-    pub async fn wait_while_migrating(&self) {
-        let migrating = Standing::Waits(WaitsForUpgrade::default());
-        // This cannot fail, because `self` owns the sender.
-        let _ = self.standing.subscribe().wait_for(|standing| *standing != migrating).await;
-    }
-
-    /// Waits until the cluster has all versions of this member, and there is a quorum.
-    pub async fn wait_until_upgraded(&self) {
-        self.wait_for(|standing| *standing == Standing::Current).await;
-    }
-
-    async fn wait_for(&self, is_so: impl FnMut(&Standing) -> bool) {
-        // This cannot fail, because `self` owns the sender.
-        let _ = self.standing.subscribe().wait_for(is_so).await;
-        // A closed database never has a quorum again. The daemon's shutdown cancels this wait.
-        if self.system_db.status_watch().wait_for(|status| status.has_quorum).await.is_err() {
-            std::future::pending::<()>().await;
         }
     }
 

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use super::Module;
 use crate::api::Route;
 use crate::node::Node;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::supervisor::Task;
 use crate::support::metrics::Metrics;
 use crate::tasks::Tasks;
@@ -18,24 +18,13 @@ use crate::tasks::Tasks;
 pub(crate) struct SystemParts {
     pub routes: Vec<CoreRoutes>,
     pub daemon_tasks: Vec<SystemTask<State>>,
-    pub node_tasks: Vec<(Start, SystemTask<NodeContext>)>,
+    pub node_tasks: Vec<(Need, SystemTask<NodeContext>)>,
     pub metrics: Vec<CoreMetrics>,
 }
 
 /// A function, because the routes are needed only to open a listener or to describe the API.
 pub(crate) type CoreRoutes = Arc<dyn Fn() -> Vec<Route> + Send + Sync>;
 pub(crate) type CoreMetrics = Arc<dyn Fn(&State, &Metrics) + Send + Sync>;
-
-/// When a task of a node starts. It stops with the node, and starts again with its successor after a rebuild.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Start {
-    /// As soon as the node listens, also during a bootstrap or a join that may be rolled back.
-    Listening,
-    /// Like `Listening`, but only once the replica has the system tables of the version floor.
-    Converted,
-    /// Like `Converted`, but only once the bootstrap or the join is complete.
-    Member,
-}
 
 /// The values from which the task of a node starts.
 #[derive(Clone)]
@@ -91,17 +80,18 @@ impl Module {
         self
     }
 
-    /// Adds a task that runs on each member and joiner.
+    /// Adds a task that starts once its need is met, and stops with the node. With `Need::Node`, it also runs during a
+    /// bootstrap or a join that may be rolled back.
     pub(crate) fn node_task<F>(
         mut self,
         name: &'static str,
-        start: Start,
+        need: Need,
         run: impl Fn(NodeContext, Arc<Task>) -> F + Send + Sync + 'static,
     ) -> Module
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.system.node_tasks.push((start, SystemTask::new(name, run)));
+        self.system.node_tasks.push((need, SystemTask::new(name, run)));
         self
     }
 

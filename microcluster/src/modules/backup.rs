@@ -70,8 +70,9 @@ mod shipping;
 #[cfg(not(feature = "s3"))]
 mod shipping_disabled;
 
-use crate::module::{Module, Start};
-use crate::state::State;
+use crate::membership::upgrade::Replica;
+use crate::module::Module;
+use crate::state::{Need, State};
 use crate::support::metrics::Metrics;
 
 pub use atomic_file::NewFile;
@@ -99,9 +100,13 @@ pub(super) fn module() -> Module {
         .core_routes(routes::initial_restore::routes)
         .daemon_task("imported file", import_watch::watch_imported_file)
         // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-        .node_task("backups", Start::Member, |it, task| schedule::run_backup_schedule(it.state, it.node, task))
-        .node_task("replaced tables", Start::Member, |it, task| schedule::release_replaced_tables(it.node, task))
-        .node_task("declarations", Start::Member, |it, task| {
+        .node_task("backups", Need::Member(Replica::Converted), |it, task| {
+            schedule::run_backup_schedule(it.state, it.node, task)
+        })
+        .node_task("replaced tables", Need::Member(Replica::Converted), |it, task| {
+            schedule::release_replaced_tables(it.node, task)
+        })
+        .node_task("declarations", Need::Member(Replica::Converted), |it, task| {
             it.state.components().restores.clone().check_declarations(it.node, task)
         })
         .core_metrics(measure)

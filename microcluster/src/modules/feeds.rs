@@ -16,8 +16,9 @@ mod tests;
 mod topics;
 mod type_erased;
 
-use crate::membership::upgrade::maintain_feeds;
-use crate::module::{Module, NodeContext, Start};
+use crate::membership::upgrade::{Replica, maintain_feeds};
+use crate::module::{Module, NodeContext};
+use crate::state::Need;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
@@ -29,9 +30,11 @@ pub(crate) use type_erased::Histories;
 pub(super) fn module() -> Module {
     Module::built_in()
         .core_routes(routes::routes)
-        .node_task("feeds", Start::Converted, |it, task| maintain_feeds(it.node.upgrades.clone(), task))
-        .node_task("events", Start::Converted, |it, task| events::run_event_log(it.node.events.clone(), task))
-        .node_task("histories", Start::Converted, |it, _| run_histories(it))
+        .node_task("feeds", Need::Node(Replica::Converted), |it, task| maintain_feeds(it.node.upgrades.clone(), task))
+        .node_task("events", Need::Node(Replica::Converted), |it, task| {
+            events::run_event_log(it.node.events.clone(), task)
+        })
+        .node_task("histories", Need::Node(Replica::Converted), |it, _| run_histories(it))
 }
 
 /// Reads the application's histories for this member's subscribers, and trims them while it leads.
@@ -40,10 +43,10 @@ async fn run_histories(NodeContext { state, node, .. }: NodeContext) {
     if histories.is_empty() {
         return;
     }
-    node.upgrades.wait_until_serving().await;
+    node.upgrades.wait_for(Replica::Connected).await;
     // A bootstrap would blame its hook for the restored rows that retention deletes.
     let daemon = state.clone();
-    let is_initialised = async move { daemon.until(|now| !now.is_initialising()).await };
+    let is_initialised = async move { daemon.wait_for(Need::NoChange).await };
     if let Err(error) = histories.run_trimming_after(&node.app_db, Box::pin(is_initialised)).await {
         tracing::debug!(%error, "the histories are closed");
     }

@@ -12,9 +12,10 @@ use crate::certificates::tls::TicketKey;
 use crate::db::Database;
 use crate::membership::join::tokens::JoinTokens;
 use crate::membership::local::LocalMember;
-use crate::module::{Module, Start};
+use crate::membership::upgrade::Replica;
+use crate::module::Module;
 use crate::node::Node;
-use crate::state::{LifecycleError, State};
+use crate::state::{LifecycleError, Need, State};
 
 pub(super) fn module() -> Module {
     let (polls, status) = (Arc::new(Polls::default()), Arc::new(UnattendedStatus::default()));
@@ -23,8 +24,10 @@ pub(super) fn module() -> Module {
         .core_routes_with(polls.clone(), registrations::routes::routes)
         .core_routes_with(status.clone(), unattended::routes::routes)
         .daemon_task("unattended join", move |state, _| join_automatically(state, status.clone()))
-        .node_task("registrations", Start::Converted, |it, task| track_registrations(Fleet::on(&it.node), task))
-        .node_task("registration expiry", Start::Converted, move |it, task| {
+        .node_task("registrations", Need::Node(Replica::Converted), |it, task| {
+            track_registrations(Fleet::on(&it.node), task)
+        })
+        .node_task("registration expiry", Need::Node(Replica::Converted), move |it, task| {
             expire_registrations(Fleet::on(&it.node), polls.clone(), task)
         })
 }

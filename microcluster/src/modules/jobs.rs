@@ -31,7 +31,9 @@ mod runner_failover;
 mod scheduler;
 mod tenure;
 
-use crate::module::{Module, NodeContext, Start};
+use crate::membership::upgrade::Replica;
+use crate::module::{Module, NodeContext};
+use crate::state::Need;
 
 pub(crate) use cache::cache_job;
 pub(crate) use definition::{Job, JobKind, check};
@@ -45,8 +47,8 @@ pub(crate) use progress::{JobProgress, RunningJobs, report};
 pub(super) fn module() -> Module {
     Module::built_in()
         .core_routes(routes::routes)
-        .node_task("jobs", Start::Listening, |it, _| spawn_jobs(it))
-        .node_task("presence", Start::Converted, |it, task| {
+        .node_task("jobs", Need::Node(Replica::Open), |it, _| spawn_jobs(it))
+        .node_task("presence", Need::Node(Replica::Converted), |it, task| {
             it.state.components().heartbeats.clone().track_uptime(it.node.system_db.clone(), task)
         })
 }

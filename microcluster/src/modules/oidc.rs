@@ -21,7 +21,9 @@ use std::path::Path;
 
 use microcluster_client::{Name, Timestamp};
 
-use crate::module::{Module, Start};
+use crate::membership::upgrade::Replica;
+use crate::module::Module;
+use crate::state::Need;
 use crate::supervisor::Task;
 #[cfg(feature = "oidc")]
 use crate::support::http_client::Web;
@@ -43,7 +45,7 @@ pub(crate) use token_validation::TokenError;
 pub(super) fn module() -> Module {
     Module::built_in()
         .core_routes(routes::routes)
-        .node_task("issuers", Start::Listening, |it, task| async move {
+        .node_task("issuers", Need::Node(Replica::Open), |it, task| async move {
             if let Some(issuers) = &it.state.components().issuers {
                 issuers.refresh_keys(it.state.state_dir(), &task).await;
             }

@@ -23,7 +23,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use crate::api::auth::sql_access::CallerDatabase;
-use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, core_action, get, post};
+use crate::api::core_action::{Chapter, Route, SQL_BODY_MAX, Success, core_action, get, post};
 use crate::api::envelope::json_response;
 use crate::api::extract::{Flags, KeptBody, parse_json};
 use crate::api::forwarding::read_forwarding::{MovableRead, Served};
@@ -32,7 +32,9 @@ use crate::db::{
     is_one_query, written_rows,
 };
 use crate::error::{Error, Result, of_given_sql};
+use crate::membership::upgrade::Replica;
 use crate::module::Module;
+use crate::state::Need;
 use crate::support::memory_budget::MemoryReservation;
 use held_sessions::HeldSessions;
 use idempotency_key::IdempotencyKey;
@@ -75,7 +77,7 @@ fn routes() -> Vec<Route> {
             .proxy_target()
             .bounded()
             .sql_users()
-            .phase(Phase::CurrentOrFailedUpgrade)
+            .need(Need::Member(Replica::Repairable))
             .details(
                 "Returns statements that recreate the application's tables in a new `sqlite3` file or in another \
                  cluster. They omit the cluster's system tables, the feeds and the rows of credential tables, which \
@@ -101,7 +103,7 @@ fn routes() -> Vec<Route> {
             .proxy_target()
             .bounded()
             .sql_users()
-            .phase(Phase::CurrentOrFailedUpgrade)
+            .need(Need::Member(Replica::Repairable))
             .body_limit(SQL_BODY_MAX)
             .typed_body()
             .attached()
@@ -134,7 +136,7 @@ fn session_routes() -> Vec<Route> {
         .bounded()
         .sql_users()
         .proxy_target()
-        .phase(Phase::CurrentOrFailedUpgrade)
+        .need(Need::Member(Replica::Repairable))
         .body_limit(SQL_BODY_MAX)
         .attached()
         .unlogged()])

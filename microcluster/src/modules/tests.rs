@@ -11,7 +11,8 @@ use super::built_in;
 use crate::api::RouteAccess;
 use crate::application::Application;
 use crate::config::Settings;
-use crate::module::{Module, Start, SystemTask};
+use crate::module::{Module, SystemTask};
+use crate::state::Need;
 use crate::testing::{address_free, eventually};
 use crate::{App, Error, Handle, Hooks, Result, State, daemon};
 
@@ -19,7 +20,7 @@ use crate::{App, Error, Handle, Hooks, Result, State, daemon};
 struct Observed {
     name: &'static str,
     /// `None` for a task of the daemon.
-    start: Option<Start>,
+    need: Option<Need>,
     starts: AtomicUsize,
     /// Each run holds a clone.
     runs: Arc<()>,
@@ -27,8 +28,8 @@ struct Observed {
 
 impl Observed {
     /// Makes the task panic at its first start, and keeps each later run alive until it is cancelled.
-    fn of<C: Send + 'static>(task: &mut SystemTask<C>, start: Option<Start>) -> Arc<Observed> {
-        let observed = Arc::new(Observed { name: task.name, start, starts: AtomicUsize::new(0), runs: Arc::new(()) });
+    fn of<C: Send + 'static>(task: &mut SystemTask<C>, need: Option<Need>) -> Arc<Observed> {
+        let observed = Arc::new(Observed { name: task.name, need, starts: AtomicUsize::new(0), runs: Arc::new(()) });
         let (run, shared) = (task.run.clone(), observed.clone());
         task.run = Arc::new(move |context, task| {
             let (run, observed) = (run.clone(), shared.clone());
@@ -55,7 +56,7 @@ async fn start_observed(dir: &Path, own: Module) -> (Handle, Vec<Arc<Observed>>)
     let (mut modules, mut tasks) = (built_in(), Vec::new());
     for Module { system, .. } in &mut modules {
         tasks.extend(system.daemon_tasks.iter_mut().map(|task| Observed::of(task, None)));
-        tasks.extend(system.node_tasks.iter_mut().map(|(start, task)| Observed::of(task, Some(*start))));
+        tasks.extend(system.node_tasks.iter_mut().map(|(need, task)| Observed::of(task, Some(*need))));
     }
     let mut application = Application::new(Settings::new(dir.to_owned()), Vec::new);
     modules.into_iter().for_each(|module| application.root.system.append(module.system));
@@ -84,7 +85,7 @@ async fn each_task_starts_restarts_after_a_panic_and_stops() {
     let dir = tempfile::tempdir().unwrap();
     let (daemon, tasks) = start_observed(dir.path(), Module::new("empty")).await;
     assert_eq!(names(&tasks, |_| true).len(), tasks.len(), "the status reports tasks by their names");
-    wait_until_running(&tasks, names(&tasks, |task| task.start.is_none())).await;
+    wait_until_running(&tasks, names(&tasks, |task| task.need.is_none())).await;
     assert!(bootstraps(dir.path()).await);
     wait_until_running(&tasks, names(&tasks, |_| true)).await;
     let report = daemon.state().supervisor().report();
@@ -107,9 +108,9 @@ async fn a_bootstrap_that_is_rolled_back_starts_no_task_of_a_member() {
     let dir = tempfile::tempdir().unwrap();
     let (daemon, tasks) = start_observed(dir.path(), Module::new("rejecting").hooks(Rejecting)).await;
     assert!(!bootstraps(dir.path()).await);
-    wait_until_running(&tasks, names(&tasks, |task| task.start.is_none())).await;
+    wait_until_running(&tasks, names(&tasks, |task| task.need.is_none())).await;
     assert!(names(&tasks, |task| task.starts() > 0).contains("issuers"));
-    let waiting = names(&tasks, |task| task.start == Some(Start::Member) && task.starts() == 0);
+    let waiting = names(&tasks, |task| matches!(task.need, Some(Need::Member(_))) && task.starts() == 0);
     assert_eq!(waiting, ["backups", "declarations", "replaced tables"].into());
     daemon.shutdown().await;
     daemon.wait().await.unwrap();

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::db::{self, AsInternal, Autoincrement, Consistency, Counter, Database, Statement, Transaction};
 use crate::membership::tables::pending_jumps::{self, PendingJump};
 use crate::membership::tables::schema;
-use crate::membership::upgrade::{Standing, Upgrades};
+use crate::membership::upgrade::{Replica, Standing, Upgrades};
 use crate::supervisor::Task;
 
 /// A row of `core_cluster_counters`.
@@ -37,7 +37,7 @@ pub(crate) async fn record_recovery_counters(
     // A watch on no tables wakes only for schema changes.
     let mut schema = system_db.watch_rows([""; 0]);
     loop {
-        upgrades.wait_until_upgraded().await;
+        upgrades.wait_for(Replica::Upgraded).await;
         let is_leader = status.borrow_and_update().is_leader();
         let maintain = async {
             record(&system_db, &counters).await?;

@@ -109,7 +109,7 @@ async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>>> {
         Err(_) => Vec::new(),
     };
     let has_quorum = node.as_ref().is_ok_and(|node| node.system_db.status().has_quorum);
-    if !state.is_member()
+    if state.member().is_err()
         && !has_quorum
         && steps.is_empty()
         && let Some(step) = unfinished_rebuild(&state).await?

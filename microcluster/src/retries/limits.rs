@@ -14,6 +14,7 @@ use crate::db::Consistency;
 use crate::error::{Chain, Error, Result};
 use crate::membership::tables::request_records::NewRecord;
 use crate::membership::tables::request_records::usage::{self, Excess, Relief, Usage};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::state::State;
 use crate::support::metrics::Metrics;
@@ -79,7 +80,7 @@ pub(crate) async fn measure(state: &State, node: &Node, into: &Metrics) {
 }
 
 async fn highest(node: &Node, limits: OperationLimits, count: u32) -> Result<Vec<Usage>> {
-    if node.upgrades.check_converted().is_err() {
+    if node.upgrades.check(Replica::Converted).is_err() {
         return Ok(Vec::new());
     }
     Ok(node.system_db.read(Consistency::Local, move |db| usage::highest(db, limits, count)).await?)

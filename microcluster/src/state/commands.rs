@@ -22,7 +22,7 @@ use crate::membership::hooks::calls::HookError;
 use crate::membership::join::token_encoding::JoinToken;
 use crate::membership::local::dns::Advertised;
 use crate::membership::tables::members;
-use crate::membership::upgrade::TooOld;
+use crate::membership::upgrade::{Replica, TooOld};
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
 use crate::users::FirstAdminCredential;
@@ -85,9 +85,11 @@ impl Order {
         let need = match self {
             Order::Initialise(..) | Order::SetServers(_) => Need::NoCluster,
             Order::Reset { .. } | Order::Leave(_) | Order::Move(_) | Order::ContinueWithout(_) | Order::Rebuild(_) => {
-                Need::Member
+                Need::Member(Replica::Open)
             }
-            Order::StayBehind(TooOld { is_left_behind: true, .. }) if now == Lifecycle::Member => Need::Member,
+            Order::StayBehind(TooOld { is_left_behind: true, .. }) if now == Lifecycle::Member => {
+                Need::Member(Replica::Open)
+            }
             Order::StayBehind(too_old) => {
                 return Reaction::Exit(Fatal::new("the daemon cannot be a member").caused_by(too_old));
             }

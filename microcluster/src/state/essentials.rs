@@ -8,6 +8,7 @@ use microcluster_client::{Address, Member, Name};
 use super::{Connect, State};
 use crate::db::{AsInternal, Database};
 use crate::error::Error;
+use crate::membership::upgrade::Replica;
 use crate::modules::feeds::{FeedChange, Follower};
 
 /// # Essentials
@@ -18,7 +19,7 @@ impl State {
     /// 503 while the daemon is not a cluster member or is waiting for an upgrade.
     pub fn database(&self) -> Result<Database, Error> {
         let node = self.node()?;
-        node.upgrades.check_serving()?;
+        node.upgrades.check(Replica::Serving)?;
         let Some(call) = &self.1 else { return Ok(node.app_db.clone()) };
         Ok(match (&call.fence, self.watching_job()) {
             (Some(fence), _) => node.app_db.internal().fenced(fence.clone()),

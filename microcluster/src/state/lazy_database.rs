@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use microcluster_db::internal::support::opaque::Opaque;
 use tokio::sync::watch;
 
-use super::{DaemonParts, HookCall, Lifecycle, LifecycleError, State};
+use super::{DaemonParts, HookCall, LifecycleError, Need, State};
 use crate::db::Database;
 use crate::error::Error;
+use crate::membership::upgrade::Replica;
 
 /// A long-lived source of [`Database`] handles, for a router's state or a connection pool. Cheap to clone.
 ///
@@ -62,8 +63,7 @@ impl LazyDatabase {
         let state = self.state()?;
         let usable = async {
             loop {
-                state.until(|now| now == Lifecycle::Member).await;
-                state.has_settled().await;
+                state.wait_for(Need::Member(Replica::Readable)).await;
                 if let Ok(database) = state.database() {
                     return database;
                 }

@@ -5,7 +5,7 @@
 mod tests;
 
 use crate::error::Error;
-use crate::membership::upgrade::WaitsForUpgrade;
+use crate::membership::upgrade::{Replica, WaitsForUpgrade};
 
 /// The state of the daemon. It rests in `Uninitialised`, `Member` and `LeftBehind`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,20 +34,27 @@ pub(crate) enum Lifecycle {
     Stopped,
 }
 
-/// What a route, a task or an order needs of the lifecycle.
+/// What a route, a task or an order needs of the daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
+    Nothing,
+    /// The hook `on_start` is done.
+    Started,
+    /// The first attempt of an unattended bootstrap is over, if there is one.
+    BootstrapAttempt,
     /// The daemon is free to bootstrap or join.
     NoCluster,
-    /// The daemon's node, if one is open, serves the other members.
-    Node,
+    /// No change is running: the daemon is a member, or free to become one.
+    NoChange,
+    /// The daemon's node serves the other members, as a member or a joiner.
+    Node(Replica),
     /// The daemon is a member, and serves clients too.
-    Member,
+    Member(Replica),
 }
 
 /// Why the daemon's current state does not allow a request. Keep these messages exactly as they are: clients of the Go
 /// daemon compare them. `microctl` adds the next step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LifecycleError {
     #[error("Database is still starting")]
     Starting,
@@ -65,6 +72,9 @@ pub(crate) enum LifecycleError {
     Resetting,
     #[error("Daemon is shutting down")]
     ShuttingDown,
+    /// The state allows the request, but the replica is not far enough.
+    #[error(transparent)]
+    Upgrade(#[from] WaitsForUpgrade),
 }
 
 impl Lifecycle {
@@ -85,33 +95,32 @@ impl Lifecycle {
         next == Stopped || successors.contains(&next)
     }
 
+    /// The table of needs. [`State::check`](super::State::check) adds what does not depend on the state.
     pub fn allows(self, need: Need) -> Result<(), LifecycleError> {
-        let (allowed, rejection) = self.rules();
-        if allowed.contains(&need) { Ok(()) } else { Err(rejection) }
+        use Lifecycle::*;
+        let is_allowed = match self {
+            _ if matches!(need, Need::Nothing | Need::Started | Need::BootstrapAttempt) => true,
+            Uninitialised => matches!(need, Need::NoCluster | Need::NoChange),
+            Restoring | Joining | Moving | Rebuilding => matches!(need, Need::Node(_)),
+            Member => matches!(need, Need::Node(_) | Need::Member(_) | Need::NoChange),
+            Starting | Bootstrapping | Recovering | Resetting | LeftBehind | Stopped => false,
+        };
+        if is_allowed { Ok(()) } else { Err(self.rejection()) }
     }
 
     /// The error for what this state does not allow.
     pub fn rejection(self) -> LifecycleError {
-        self.rules().1
-    }
-
-    fn rules(self) -> (&'static [Need], LifecycleError) {
         use Lifecycle::*;
         match self {
-            Starting => (&[], LifecycleError::Starting),
-            Uninitialised => (&[Need::NoCluster], LifecycleError::Uninitialised),
-            Bootstrapping | Recovering => (&[], LifecycleError::Initialising),
-            Restoring | Joining | Moving | Rebuilding => (&[Need::Node], LifecycleError::Initialising),
-            Member => (&[Need::Node, Need::Member], LifecycleError::Initialising),
-            Resetting => (&[], LifecycleError::Resetting),
-            LeftBehind => (&[], LifecycleError::LeftBehind),
-            Stopped => (&[], LifecycleError::ShuttingDown),
+            Starting => LifecycleError::Starting,
+            Uninitialised => LifecycleError::Uninitialised,
+            Bootstrapping | Restoring | Joining | Member | Moving | Recovering | Rebuilding => {
+                LifecycleError::Initialising
+            }
+            Resetting => LifecycleError::Resetting,
+            LeftBehind => LifecycleError::LeftBehind,
+            Stopped => LifecycleError::ShuttingDown,
         }
-    }
-
-    /// Whether the daemon is about to be a member, for the first time or again.
-    pub fn is_initialising(self) -> bool {
-        self.allows(Need::Member) == Err(LifecycleError::Initialising)
     }
 }
 
@@ -121,6 +130,7 @@ impl From<LifecycleError> for Error {
         match reason {
             LifecycleError::Starting | LifecycleError::Initialising | LifecycleError::Resetting => error.retry_after(1),
             LifecycleError::Uninitialised | LifecycleError::LeftBehind | LifecycleError::ShuttingDown => error,
+            LifecycleError::Upgrade(waits) => waits.into(),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::State;
 use super::current::Current;
 use super::lifecycle::{Lifecycle, Need};
 use crate::db::AsInternal;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 
 /// The daemon's time in one cluster.
@@ -22,7 +23,7 @@ pub(super) struct Tenure {
 }
 
 impl Tenure {
-    /// Called before the daemon's state changes to `next`.
+    /// Called before `next` is published.
     pub fn follow(&self, next: &Current) {
         if let Some(serial) = serial_of(next) {
             self.node.store(serial, Ordering::SeqCst);
@@ -45,18 +46,17 @@ impl State {
 
     /// Completes when this is no longer the daemon's node.
     pub(crate) async fn node_closed(&self, node: u64) {
-        // The sender lives as long as this does.
-        let _ = self.0.current.subscribe().wait_for(|now| serial_of(now) != Some(node)).await;
+        self.until(|now| serial_of(now) != Some(node)).await;
     }
 
     /// Waits until the daemon is a member. `None` once the tenure of the node `former` is over.
     pub(crate) async fn next_node(&self, former: u64) -> Option<Arc<Node>> {
         let mut current = self.0.current.subscribe();
         let now = current.wait_for(|now| self.has_left(former) || now.lifecycle == Lifecycle::Member).await.ok()?;
-        now.node_for(Need::Member).ok().filter(|_| !self.has_left(former)).cloned()
+        now.node_for(Need::Member(Replica::Open)).ok().filter(|_| !self.has_left(former)).cloned()
     }
 }
 
 fn serial_of(current: &Current) -> Option<u64> {
-    current.node_for(Need::Node).ok().map(|node| node.system_db.internal().serial())
+    current.node_for(Need::Node(Replica::Open)).ok().map(|node| node.system_db.internal().serial())
 }

@@ -3,6 +3,7 @@
 use super::State;
 use crate::db::Level;
 use crate::error::Error;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 
 /// # Versions
@@ -86,7 +87,7 @@ impl State {
         node.upgrades.refresh().await?;
         match node.upgrades.coming() {
             _ if is_in(self) => Ok(()),
-            None if node.upgrades.check_serving().is_ok() => {
+            None if node.upgrades.check(Replica::Serving).is_ok() => {
                 Err(Error::internal(format!("this action needs {what}, which the application does not have")))
             }
             _ => Err(comes_with_upgrade(&node, what)),

@@ -19,12 +19,13 @@ use crate::api::auth::user_authentication::issued_token;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::core_action::{
-    CONTROL_BODY_MAX, Chapter, Phase, Route, RouteAccess, Success, TLS, core_action, delete, get, post, put,
+    CONTROL_BODY_MAX, Chapter, Route, RouteAccess, Success, TLS, core_action, delete, get, post, put,
 };
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName, StrictBody};
 use crate::error::{Error, Result};
-use crate::state::State;
+use crate::membership::upgrade::Replica;
+use crate::state::{Need, State};
 use crate::users::{Revoked, SESSION_LIFETIME, not_renewable};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -91,8 +92,10 @@ pub(crate) fn routes() -> Vec<Route> {
                  close their open connections. A unique prefix of the fingerprint is enough.",
             )
             .fails(404, "The user has no such credential."),
-        core_action(Method::POST, "/core/internal/users", users_nudge).phase(Phase::Converting).on(TLS),
-        core_action(Method::POST, "/core/internal/revocation", revocation_announce).phase(Phase::Converting).on(TLS),
+        core_action(Method::POST, "/core/internal/users", users_nudge).need(Need::Member(Replica::Open)).on(TLS),
+        core_action(Method::POST, "/core/internal/revocation", revocation_announce)
+            .need(Need::Member(Replica::Open))
+            .on(TLS),
     ])
 }
 

@@ -1,4 +1,4 @@
-//! Checks that run before a request body is read: the caller's permissions, the daemon's lifecycle phase and the
+//! Checks that run before a request body is read: the caller's permissions, the daemon's lifecycle and the
 //! cluster version.
 
 use http::HeaderMap;
@@ -7,12 +7,12 @@ use super::application_check::PassedCheck;
 use super::member_authentication::{check_member, check_recovery};
 use super::sql_access;
 use crate::api::context::RequestContext;
-use crate::api::lifecycle_checks::{check_phase, wait_for_migrations, wait_for_start};
+use crate::api::lifecycle_checks::{check_need, wait_for_start};
 use crate::api::rbac;
 use crate::api::rbac::Users;
-use crate::api::route::{Head, ListenerKind, Phase, Route, RouteAccess};
+use crate::api::route::{Head, ListenerKind, Route, RouteAccess};
 use crate::error::Error;
-use crate::state::Lifecycle;
+use crate::state::{Lifecycle, Need};
 
 /// Checks what can be checked before the body is read. Returns the application's check, if the route has one.
 pub(crate) async fn check(
@@ -21,16 +21,13 @@ pub(crate) async fn check(
     head: Head<'_>,
 ) -> Result<Option<PassedCheck>, Error> {
     let headers = head.headers;
-    if route.phase != Phase::Always && context.state.lifecycle() == Lifecycle::Starting {
+    if route.need != Need::Nothing && context.state.lifecycle() == Lifecycle::Starting {
         // Boxed, because few requests need it, and it would make the future of every request larger.
         Box::pin(wait_for_start(&context.state)).await;
     }
     check_access(route, context, headers).await?;
     check_recovery(context, headers)?;
-    if check_phase(route, context).is_err() {
-        Box::pin(wait_for_migrations(&context.state)).await;
-        check_phase(route, context)?;
-    }
+    check_need(route, &context.state).await?;
     let Some(check) = &route.check else { return Ok(None) };
     Box::pin(PassedCheck::run(check, context, head)).await.map(Some)
 }

@@ -66,7 +66,7 @@ pub(crate) async fn to_target(state: &State, request: Request) -> Result<Outcome
     let Some(name) = target(request.uri())? else {
         return Ok(Outcome::Here(request));
     };
-    // Also while this member does not serve, because the route's own phase decides whether it runs then.
+    // Also while this member does not serve, because the route's own need decides whether it runs then.
     if state.node().or_else(|_| state.joined_node()).is_ok_and(|node| node.name == name) {
         return Ok(Outcome::Here(request));
     }

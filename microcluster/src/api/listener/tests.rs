@@ -16,10 +16,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::{Limits, Listener, bind};
-use crate::api::{Api, ByteStream, Handler, ListenerKind, Owner, Phase, Route, RouteAccess, erase};
+use crate::api::{Api, ByteStream, Handler, ListenerKind, Owner, Route, RouteAccess, erase};
 use crate::certificates::tls::{CertificateCell, Generate, KeyPair, server_config};
 use crate::modules::route_table;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::tasks::Tasks;
 
 /// Far longer than any step here takes.
@@ -409,7 +409,7 @@ async fn mounted(server: &Server, limits: Limits, handler: Handler) -> ([Listene
         method: None,
         path: "/".into(),
         access: RouteAccess::Open,
-        phase: Phase::Always,
+        need: Need::Nothing,
         body: crate::api::BodyRules { may_be_collected: true, ..Default::default() },
         handler,
         ..route_table().into_iter().find(|route| route.path == "/core/1.0").unwrap()

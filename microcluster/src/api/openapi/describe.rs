@@ -10,7 +10,8 @@ use super::common_causes;
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
 use crate::api::route::openapi_operation::{OpenApiOperation, Success, Type};
-use crate::api::route::{ListenerKind, Phase, Route, RouteAccess, Tracking};
+use crate::api::route::{ListenerKind, Route, RouteAccess, Tracking};
+use crate::state::Need;
 
 /// Builds the OpenAPI object of an operation.
 pub(super) fn describe(route: &Route, operation: &OpenApiOperation, id: &str, schemas: &mut Schemas) -> Value {
@@ -250,7 +251,7 @@ fn errors(route: &Route, operation: &OpenApiOperation, has_parameters: bool) -> 
     if route.check.is_some() {
         add(403, "The caller lacks permission.");
     }
-    let uses_the_node = route.phase != Phase::Always || needs_certificate(route.access);
+    let uses_the_node = route.need != Need::Nothing || needs_certificate(route.access);
     if uses_the_node {
         add(503, common_causes::NOT_SERVING);
     }

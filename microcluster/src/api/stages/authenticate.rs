@@ -25,12 +25,12 @@ use crate::api::connection_user::Acceptance;
 use crate::api::context::RequestContext;
 use crate::api::forwarding::origin;
 use crate::api::lifecycle_checks::wait_for_start;
-use crate::api::route::{Head, Phase, Route, RouteAccess};
+use crate::api::route::{Head, Route, RouteAccess};
 use crate::db::AsInternal;
 use crate::error::Error;
 use crate::membership::trust_store::TrustedAs;
 use crate::node::Node;
-use crate::state::{Lifecycle, LifecycleError};
+use crate::state::{Lifecycle, LifecycleError, Need};
 
 const FORMER_MEMBER: &str =
     "the member that has forwarded this request is no longer in the cluster; try again, or use another member";
@@ -116,7 +116,7 @@ impl Client<'_> {
             self.context.doubt = Some(Doubt::Unknown(error.message().into()));
         }
         let has_waited_in_vain =
-            self.route.phase != Phase::Always && self.context.state.lifecycle() == Lifecycle::Starting;
+            self.route.need != Need::Nothing && self.context.state.lifecycle() == Lifecycle::Starting;
         // An open route runs until something asks for the caller.
         let may_run = !self.needs_caller() && !self.is_forwarding && !has_waited_in_vain;
         Authenticated { failure: (!may_run).then_some(error), ..Authenticated::default() }
@@ -124,7 +124,7 @@ impl Client<'_> {
 
     /// Returns the application's check if that has authenticated the client.
     async fn evaluate(&mut self) -> Result<Option<PassedCheck>, Error> {
-        let waits = self.route.phase != Phase::Always || !self.route.is_core() && self.needs_caller();
+        let waits = self.route.need != Need::Nothing || !self.route.is_core() && self.needs_caller();
         if waits && self.context.state.lifecycle() == Lifecycle::Starting {
             wait_for_start(&self.context.state).await;
         }

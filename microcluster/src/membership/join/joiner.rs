@@ -33,7 +33,7 @@ use crate::membership::join::{Claim, JoinRecord, JoinerVersions, SentDeclaration
 use crate::membership::tables::members;
 use crate::membership::tables::versions::Versions;
 use crate::membership::trust_store::{Trust, TrustSet, TrustedMember};
-use crate::membership::upgrade::serves_since;
+use crate::membership::upgrade::{Replica, serves_since};
 use crate::node::Node;
 use crate::state::{InitError, InitRequest, LifecycleError, NewIdentity};
 use crate::state_dir::{FileError, MODE_SECRET, failed, read_file, remove_file, sync_directory, write_file};
@@ -282,7 +282,7 @@ impl Joining<'_> {
             () = self.core.changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
             // The database of a node that was removed meanwhile never becomes usable.
             () = tokio::time::sleep(AWAIT_TIMEOUT) => Err(InitError::StillJoining),
-            () = node.upgrades.wait_until_usable() => Ok(()),
+            () = node.upgrades.wait_for(Replica::CaughtUp) => Ok(()),
         }
     }
 

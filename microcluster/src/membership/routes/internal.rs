@@ -6,24 +6,26 @@ use http::Method;
 use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal};
 
 use crate::api::caller::Notification;
-use crate::api::core_action::{Chapter, Phase, Route, core_action};
+use crate::api::core_action::{Chapter, Route, core_action};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::api::forwarding::leader_forwarding::{self, Outcome};
 use crate::error::{Error, Result};
 use crate::membership::changes::{Candidacy, Votes};
 use crate::membership::hooks::calls::HookError;
-use crate::state::State;
+use crate::membership::upgrade::Replica;
+use crate::state::{Need, State};
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Internal.routes([
         core_action(Method::POST, "/core/internal/heartbeat", heartbeat_run),
         core_action(Method::POST, "/core/internal/hooks/{hook}", hook_run).proxy_target(),
-        core_action(Method::GET, "/core/internal/votes", candidacy_show).phase(Phase::Joining).reserved(),
+        core_action(Method::GET, "/core/internal/votes", candidacy_show).need(Need::Node(Replica::Open)).reserved(),
         core_action(Method::POST, "/core/internal/votes", votes_transfer).leader_only(),
         core_action(Method::POST, "/core/internal/disconnects/{id}", disconnect_signal).unlogged().attached(),
-        core_action(Method::POST, "/core/internal/truststore", trust_nudge).phase(Phase::Converting),
-        core_action(Method::DELETE, "/core/internal/truststore/{name}", trust_nudge_removed).phase(Phase::Converting),
+        core_action(Method::POST, "/core/internal/truststore", trust_nudge).need(Need::Member(Replica::Open)),
+        core_action(Method::DELETE, "/core/internal/truststore/{name}", trust_nudge_removed)
+            .need(Need::Member(Replica::Open)),
     ])
 }
 

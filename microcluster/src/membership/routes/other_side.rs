@@ -5,18 +5,19 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, Method};
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{Chapter, Phase, Route, RouteAccess, TLS, core_action};
+use crate::api::core_action::{Chapter, Route, RouteAccess, TLS, core_action};
 use crate::api::envelope::ApiResponse;
 use crate::error::{Error, Result};
 use crate::membership::observation::liveness::Introduction;
 use crate::membership::routes;
-use crate::state::State;
+use crate::membership::upgrade::Replica;
+use crate::state::{Need, State};
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Internal.routes([
         // Open, because removed members and the other side of a recovery ask here. The handler checks the certificate.
         core_action(Method::GET, "/core/internal/membership", side_show)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .on(TLS)
             .callers(RouteAccess::Open),
     ])

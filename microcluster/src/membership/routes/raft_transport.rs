@@ -8,20 +8,21 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{Chapter, Phase, Route, RouteAccess, core_action};
+use crate::api::core_action::{Chapter, Route, RouteAccess, core_action};
 use crate::db::{AsInternal, PROTOCOL};
 use crate::error::{Error, Result};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::State;
+use crate::state::{Need, State};
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Internal.routes([
         core_action(Method::POST, "/core/internal/database", transport_open)
             .callers(RouteAccess::Joiner)
-            .phase(Phase::Joining)
+            .need(Need::Node(Replica::Open))
             .reserved()
             .attached(),
-        core_action(Method::PATCH, "/core/internal/database", upgrade_notice).phase(Phase::Converting),
+        core_action(Method::PATCH, "/core/internal/database", upgrade_notice).need(Need::Member(Replica::Open)),
     ])
 }
 

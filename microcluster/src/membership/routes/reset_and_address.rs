@@ -7,14 +7,15 @@ use http::Method;
 use microcluster_client::{AddressRequest, Empty, ResetRequest};
 
 use crate::api::context::RequestContext;
-use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, TLS, core_action, post};
+use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Route, TLS, core_action, post};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::error::{Error, Fatal, Result};
 use crate::membership::changes::{Move, Moved, QUEUE_TIMEOUT};
 use crate::membership::local::dns::Advertised;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::{InitError, LifecycleError, Order, State};
+use crate::state::{InitError, LifecycleError, Need, Order, State};
 use crate::tasks::blocking;
 
 /// How long the cluster may take to store a new address, apart from any wait in a queue. After that, the member returns
@@ -37,7 +38,7 @@ pub(crate) fn routes() -> Vec<Route> {
                  progress.",
             ),
         post("/core/control/address", "Change the member's cluster address", address_set)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .on_socket()
             .body_limit(CONTROL_BODY_MAX)
             .details(
@@ -51,7 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
                  address.",
             ),
         core_action(Method::PUT, "/core/internal/cluster/{name}/address", member_moved)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .on(TLS)
             .body_limit(CONTROL_BODY_MAX),
     ])

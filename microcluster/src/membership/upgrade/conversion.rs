@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::{Upgrades, WaitsForUpgrade};
+use super::Upgrades;
 use crate::db::{self, AsInternal, Level, Upgrade};
 use crate::membership::tables::members::{MemberRow, RowRole};
 
@@ -16,29 +16,8 @@ use crate::membership::tables::members::{MemberRow, RowRole};
 const STOPPED_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member tries to catch up with its leader before it concludes that the cluster is below the floor.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a waiting task reads the level without a change, because a read can fail.
-const FLOOR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Upgrades {
-    /// Fails until the local replica has reached the floor. The error says what blocks the conversion.
-    pub fn check_converted(&self) -> Result<(), WaitsForUpgrade> {
-        if self.system_db.internal().has_version(Level::FLOOR) {
-            return Ok(());
-        }
-        Err(self.check_serving().err().unwrap_or_default())
-    }
-
-    /// Waits until the local replica has reached the floor.
-    pub async fn wait_until_converted(&self) {
-        let mut applied = self.system_db.applied_index_watch();
-        while self.check_converted().is_err() {
-            if let Ok(Err(_)) = tokio::time::timeout(FLOOR_CHECK_INTERVAL, applied.changed()).await {
-                // The database is closed. The daemon's shutdown cancels this wait.
-                std::future::pending::<()>().await;
-            }
-        }
-    }
-
     /// Whether a member of an earlier version is running, so that this one must change nothing.
     pub(super) async fn meets_earlier_version(&self) -> Result<bool, db::Error> {
         let survey = self.system_db.internal().survey_versions().await;

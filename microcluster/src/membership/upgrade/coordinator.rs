@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use microcluster_client::{Backoff, DeclarationDifference};
 
+use super::Replica;
 use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, VersionView};
 use crate::db::{
@@ -100,7 +101,7 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
             standing => standing.map(|standing| coordinator.pause(standing)),
         };
         // A member may serve like this for days, so the writes of its application do not wake the task.
-        let is_calm = coordinator.is_recorded && upgrades.check_serving().is_ok();
+        let is_calm = coordinator.is_recorded && upgrades.check(Replica::Serving).is_ok();
         tokio::select! {
             () = task.retry_due() => {}
             () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
@@ -319,7 +320,8 @@ impl Upgrades {
     /// The other voters that are known to be serving.
     async fn serving_voters(&self) -> Result<BTreeSet<NodeId>, db::Error> {
         let view = self.view().await?;
-        let level = if self.check_serving().is_ok() { self.local.versions.level() } else { view.cluster.clone() };
+        let level =
+            if self.check(Replica::Serving).is_ok() { self.local.versions.level() } else { view.cluster.clone() };
         Ok(view.voters_at(&level, self.local.id))
     }
 
@@ -445,7 +447,7 @@ mod tests {
         // At first, the coordinator may still have work that refreshes the standing anyway.
         for _ in 0..5 {
             upgrades.standing.send_replace(Standing::Waits(WaitsForUpgrade::default()));
-            eventually("the member serves", async || upgrades.check_serving().map_err(|_| "it waits")).await;
+            eventually("the member serves", async || upgrades.check(Replica::Serving).map_err(|_| "it waits")).await;
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Standing, Upgrades, WaitsForUpgrade};
+use super::{Replica, Standing, Upgrades, WaitsForUpgrade};
 use crate::db::{self, AsInternal, Consistency, Level, Upgrade, level};
 use crate::modules::feeds::removal_of_triggers;
 use crate::supervisor::Task;
@@ -15,7 +15,7 @@ pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>, task: Arc<Task>) {
         return;
     }
     let kept = async {
-        upgrades.wait_until_serving().await;
+        upgrades.wait_for(Replica::Connected).await;
         tokio::select! {
             ended = upgrades.feeds.run(&upgrades.migrated_db) => ended,
             ended = upgrades.follow_schema(&task) => ended,

@@ -256,7 +256,7 @@ pub(super) async fn restore_file(
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
     let restores = &state.components().restores;
-    let is_bootstrap = !state.is_member();
+    let is_bootstrap = state.member().is_err();
     let replaced = replace_tables(node, restores, takeover, is_bootstrap, versioning, Box::new(fill)).await;
     if takeover == Takeover::Users {
         state.reload_server_certificates().await;

@@ -61,7 +61,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .fails(409, "The leader has no bucket.")
             .fails(502, "S3 fails, or the leader lacks the key that the prefix needs."),
-        // Phase::Member, because a restore can fix an application that waits for an upgrade.
+        // The replica need not serve, because a restore can fix an application that waits for an upgrade.
         post("/core/1.0/restore", "Restore the application's tables", backup_restore)
             .proxy_target()
             .long()

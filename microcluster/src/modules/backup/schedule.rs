@@ -28,6 +28,7 @@ use super::schedule_lock::{BackupPhase, ScheduleLock};
 use crate::config::BackupSchedule;
 use crate::db::{self, AsInternal, DiskSpace, Need, Shortage, SnapshotError, check_space};
 use crate::error::Chain;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::state::State;
 use crate::state_files;
@@ -175,7 +176,7 @@ fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timest
 
 /// Makes a backup whenever one is due, until the member stops.
 pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>, task: Arc<Task>) {
-    node.upgrades.wait_until_usable().await;
+    node.upgrades.wait_for(Replica::CaughtUp).await;
     tokio::select! {
         () = make_all(&state, &node, &task) => {}
         () = ship(&state, &node) => {}
@@ -227,7 +228,7 @@ impl Periodic for ScheduledBackups<'_> {
 /// Removes the tables that a restore has replaced as soon as writes need their disk space.
 pub(crate) async fn release_replaced_tables(node: Arc<Node>, task: Arc<Task>) {
     let (space, shortage) = (node.system_db.internal().space(), node.system_db.internal().shortage());
-    node.upgrades.wait_until_usable().await;
+    node.upgrades.wait_for(Replica::CaughtUp).await;
     task.repeat(ReplacedTables { node: &node, space, shortage }).await;
 }
 

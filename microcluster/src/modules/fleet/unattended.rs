@@ -26,7 +26,7 @@ use crate::error::{Chain, printable_path};
 use crate::membership::join::token_encoding::JoinToken;
 use crate::membership::local::dns::Advertised;
 use crate::modules::fleet::registrations::Approved;
-use crate::state::{InitError, InitRequest, Lifecycle, State};
+use crate::state::{InitError, InitRequest, Lifecycle, Need, State};
 use crate::state_dir::{FileError, read_file};
 use crate::tasks::{TaskLost, blocking};
 use crate::test_breakpoints;
@@ -76,7 +76,7 @@ enum Plan {
 pub(crate) async fn check(state: &State) -> Result<(), StartError> {
     match plan(state).await {
         Ok(plan) => {
-            state.awaits_bootstrap().send_replace(matches!(plan, Plan::Bootstrap(_)));
+            state.set_awaits_bootstrap(matches!(plan, Plan::Bootstrap(_)));
             Ok(())
         }
         Err(JoinError::File(e)) => Err(e.into()),
@@ -93,20 +93,19 @@ pub(crate) async fn join_automatically(state: State, status: Arc<UnattendedStatu
     }
     let (mut requests, mut backoff, mut last_report) = (Requests::default(), BACKOFF, String::new());
     loop {
-        state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member)).await;
-        if state.is_member() {
+        state.wait_for(Need::NoChange).await;
+        if state.member().is_ok() {
             status.set(None);
-            state.awaits_bootstrap().send_replace(false);
             if let Err(e) = note_member(&state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
             (backoff, last_report) = (BACKOFF, String::new());
-            state.until(|now| now != Lifecycle::Member).await;
+            state.leaves(Lifecycle::Member).await;
             continue;
         }
         let planned = plan(&state).await;
         if !matches!(planned, Ok(Plan::Bootstrap(_))) {
-            state.awaits_bootstrap().send_replace(false);
+            state.set_awaits_bootstrap(false);
         }
         let joined = match planned {
             Ok(Plan::Nothing) => return status.set(None),
@@ -117,7 +116,7 @@ pub(crate) async fn join_automatically(state: State, status: Arc<UnattendedStatu
         if let Err(e) = joined {
             let reason = Chain(&e).to_string();
             status.set(Some(format!("its automatic initialisation has failed, and is retried: {reason}")));
-            state.awaits_bootstrap().send_replace(false);
+            state.set_awaits_bootstrap(false);
             // Log a repeated failure only once.
             if last_report != reason {
                 tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
@@ -212,7 +211,7 @@ async fn register(
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_millis(response.pause_ms)) => continue,
                 // An operator has run `microctl init`.
-                () = state.until(|now| now != Lifecycle::Uninitialised) => return Ok(()),
+                () = state.leaves(Lifecycle::Uninitialised) => return Ok(()),
             }
         };
         status.set(Some("it was approved, and is joining".to_owned()));

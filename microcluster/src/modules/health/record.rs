@@ -12,13 +12,14 @@ use crate::db::{AsInternal, Consistency, Duty, Fact, RaftState};
 use crate::error::{Chain, Error, Result};
 use crate::membership::tables::departures::Roster;
 use crate::membership::tables::machines;
+use crate::membership::upgrade::Replica;
 use crate::modules::health::diagnosis::COLLECTION_TIMEOUT;
 use crate::modules::jobs;
 use crate::modules::sql::activity::own_slow_writes;
 use crate::node::Node;
 use crate::readiness::REPORT_TIMEOUT;
 use crate::repair::routes::steps;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::support::runtimes::run_on;
 
 /// The tests that involve other members.
@@ -128,7 +129,8 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     let validities = state.certificate_validities(node).await;
     let mut report = DaemonStatus::new(node.name.clone(), node.address);
     report.version = state.version().into();
-    report.ready = quorum && state.is_member() && state.is_started() && condition.may(Duty::ReportReady);
+    report.ready =
+        quorum && state.member().is_ok() && state.check(Need::Started).is_ok() && condition.may(Duty::ReportReady);
     (report.role, report.leader, report.quorum, report.members) = (role, leader, quorum, members);
     let database = &mut report.database;
     (database.state, database.term) = (state_name(&raft.state).into(), raft.term);
@@ -148,7 +150,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     }
     report.other_side = node.liveness.other_side().await?;
     report.sqlite = Some(rusqlite::version().to_owned());
-    report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
+    report.upgrade = node.upgrades.check(Replica::Serving).err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
     report.declaration_differences = node.upgrades.declaration_differences().await?;
     let addresses = state.servers();

@@ -10,15 +10,16 @@ use serde_json::{Value, json};
 
 use super::record::{self, Tests, uniform_settings};
 use crate::api::caller::Caller;
-use crate::api::core_action::{Chapter, Phase, Route, Success, VIEWERS, get};
+use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::db::AsInternal;
 use crate::error::{Error, Result};
+use crate::membership::upgrade::Replica;
 use crate::modules::health::diagnosis::ProblemMetric;
 use crate::modules::sql::activity::slow_writes;
 use crate::node::Node;
-use crate::state::State;
+use crate::state::{Need, State};
 use crate::tasks::blocking;
 
 /// How long a scrape waits for the leader before it sends a test write after all.
@@ -29,7 +30,7 @@ const PROFILE_SECONDS_MAX: u64 = 60;
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Daemon.routes([
         get("/core/1.0/daemon/status", "Show the member's status", status_show)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
@@ -39,7 +40,7 @@ pub(crate) fn routes() -> Vec<Route> {
                  its certificates expire.",
             ),
         get("/core/1.0/daemon/probe", "Show the member's health record", probe_run)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
@@ -51,7 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
             )
             .query("write", "`false` skips the test write, which then counts as failed."),
         get("/core/1.0/daemon/debug", "Show the member's internal state", debug_show)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .without_quorum()
             .reserved()
             .proxy_target()
@@ -94,7 +95,7 @@ async fn probe_run(state: State, caller: Caller, flags: Flags, headers: HeaderMa
 /// The evidence that a test write would succeed, without its wear of all disks. It misses a disk that completes
 /// syncs and reports free space, but rejects writes.
 async fn instead_of_test_write(node: &Node) -> Option<ProbeResult> {
-    if node.upgrades.check_serving().is_err() || !node.app_db.internal().has_unhindered_writes() {
+    if node.upgrades.check(Replica::Serving).is_err() || !node.app_db.internal().has_unhindered_writes() {
         return None;
     }
     let started_at = Instant::now();

@@ -5,18 +5,19 @@ use microcluster_client::{Timestamp, UpgradeReport, UpgradeRequest};
 use super::diagnosis::{self, Problem, Survey};
 use super::record::{self, Tests};
 use crate::api::caller::Caller;
-use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Phase, Route, VIEWERS, get, post};
+use crate::api::core_action::{CONTROL_BODY_MAX, Chapter, Route, VIEWERS, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::StrictBody;
 use crate::error::Result;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::retries::routes::add_running_requests;
-use crate::state::State;
+use crate::state::{Need, State};
 
 pub(super) fn routes() -> Vec<Route> {
     Chapter::Cluster.routes([
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", upgrade_show)
-            .phase(Phase::Converting)
+            .need(Need::Member(Replica::Open))
             .proxy_target()
             .without_quorum()
             .reserved()
@@ -54,7 +55,7 @@ async fn upgrade_continue(
 
 /// Adds this member's errors, and the work that has yet to show whether it fails.
 async fn check_member(report: &mut UpgradeReport, state: &State, node: &Node, caller: &Caller) {
-    let is_waiting = node.upgrades.check_serving().is_err();
+    let is_waiting = node.upgrades.check(Replica::Serving).is_err();
     if is_waiting {
         report.untested.push("the member waits for the others, so its jobs and tasks have not run".to_owned());
     } else {

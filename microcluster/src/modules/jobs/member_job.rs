@@ -27,6 +27,7 @@ use crate::aligned_timers::due;
 use crate::db::{AsInternal, Consistency};
 use crate::membership::local::phase::Phase;
 use crate::membership::tables::members::{self, MemberRow};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::state::{LoadedValue, PreviousRun, State};
 use crate::supervisor::{RetryPolicy, Task};
@@ -153,9 +154,9 @@ impl MemberJob {
             node.upgrades.refresh().await.ok();
         }
         if self.job.allows_stale() {
-            node.upgrades.wait_until_serving_locally().await;
-        } else if node.upgrades.check_serving().is_err() {
-            node.upgrades.wait_until_serving().await;
+            node.upgrades.wait_for(Replica::Serving).await;
+        } else if node.upgrades.check(Replica::Serving).is_err() {
+            node.upgrades.wait_for(Replica::Connected).await;
         }
         Some(*phases.start()..=last)
     }
@@ -221,7 +222,7 @@ impl MemberJob {
                     Ok(()) = trusted.changed(), if !is_cache => {}
                     // After a failed removal, the job restores what `pre_remove` has removed.
                     () = phase.changed(), if !is_cache => {}
-                    () = node.upgrades.wait_until_upgraded(), if is_upgrading => {}
+                    () = node.upgrades.wait_for(Replica::Upgraded), if is_upgrading => {}
                 }
             };
             let idle_since = Instant::now();

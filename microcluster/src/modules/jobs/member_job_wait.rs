@@ -13,8 +13,9 @@ use crate::db::{AsInternal, Consistency, ResponseTimeout};
 use crate::error::{Error, Result};
 use crate::membership::local::phase::Phase;
 use crate::membership::tables::members::{self, MemberRow, RowRole};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::{State, machine_name};
+use crate::state::{Need, State, machine_name};
 use crate::tasks::join_all;
 
 const ROUTE: &str = "/core/internal/member-jobs";
@@ -92,21 +93,21 @@ async fn wait_for_run(state: &State, request: &RunRequest, waiter: Waiter) -> Re
     let Some(job) = jobs.iter().find(|job| *job.job.name == request.job && job.job.kind != JobKind::MemberTask) else {
         return Err(request.no_such_job(&node.name));
     };
-    node.upgrades.check_serving()?;
+    node.upgrades.check(Replica::Serving)?;
     let run = async {
         let applied = node.app_db.applied_index_watch().wait_for(|applied| *applied >= request.index).await.map(drop);
         applied.map_err(|_| crate::db::Error::ShuttingDown)?;
         run_in_phase(&node, job, request.index, waiter).await
     };
     let unavailable = || Error::unavailable("the member is joining, restarting or stopping");
-    if !state.is_member() {
+    if state.member().is_err() {
         return Err(unavailable());
     }
     tokio::select! {
         biased;
         () = node.phase.draining() => Err(unavailable()),
         outcome = run => outcome,
-        () = tokio::time::sleep_until(request.deadline()) => Err(match state.is_started() {
+        () = tokio::time::sleep_until(request.deadline()) => Err(match state.check(Need::Started).is_ok() {
             true => request.timed_out(&node.name),
             false => Error::timeout("member jobs start after the hook on_start, which has not returned"),
         }),

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::definition::Job;
 use super::tenure::{Claim, Tenure};
 use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeout};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::tasks::join_all;
 
@@ -114,7 +115,7 @@ pub(crate) async fn report(node: &Node, progress: &JobProgress) -> Result<BTreeM
 
 /// The jobs that a member runs, or whose failure is recorded.
 async fn reported(node: &Node, progress: &JobProgress) -> Result<BTreeMap<String, JobStatus>, Error> {
-    if node.upgrades.check_serving().is_err() {
+    if node.upgrades.check(Replica::Serving).is_err() {
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());
     }

@@ -7,13 +7,14 @@ use axum::response::Response;
 use microcluster_client::{Consistency, SqlDump, SqlRequest, SqlResult, SqlResults};
 
 use super::{ABOUT_TIMEOUT, SQL_ERRORS};
-use crate::api::core_action::{Chapter, Phase, Route, SQL_BODY_MAX, Success, get, post};
+use crate::api::core_action::{Chapter, Route, SQL_BODY_MAX, Success, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
 use crate::db::{AsInternal, DeclaredTypes, QueryResult, Value, written_rows};
 use crate::error::{Error, Result};
+use crate::membership::upgrade::Replica;
 use crate::modules::sql;
-use crate::state::State;
+use crate::state::{Need, State};
 use declared_types::Declared;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -22,7 +23,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .with_secrets()
             .on_socket()
             .bounded()
-            .phase(Phase::CurrentOrFailedUpgrade)
+            .need(Need::Member(Replica::Repairable))
             .details("Equivalent to `GET /core/internal/sql`, for clients of the Go daemon.")
             .flag("schema", "`1` or `true`: dump only the schema.")
             .returns(Success::of::<SqlDump>())
@@ -31,7 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .keyed_sql()
             .on_socket()
             .bounded()
-            .phase(Phase::CurrentOrFailedUpgrade)
+            .need(Need::Member(Replica::Repairable))
             .body_limit(SQL_BODY_MAX)
             .unlogged()
             .details(

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::FutureExt;
+
 use super::Lifecycle::{self, *};
 use super::{LifecycleError, Need};
 use crate::daemon::turn::Halt;
 use crate::db::Level;
 use crate::membership::local::dns::Advertised;
-use crate::membership::upgrade::TooOld;
+use crate::membership::upgrade::{Replica, TooOld};
 use crate::state::{InitRequest, Order, Reaction, State};
 use crate::tasks::blocking;
 
@@ -125,9 +127,11 @@ fn no_transition_skips_a_change() {
 #[test]
 fn only_a_member_serves_clients_and_a_corrupt_one_still_votes() {
     let allowing = |need| STATES.into_iter().filter(|state| state.allows(need).is_ok()).collect::<Vec<_>>();
+    assert_eq!(allowing(Need::Nothing), STATES);
     assert_eq!(allowing(Need::NoCluster), [Uninitialised]);
-    assert_eq!(allowing(Need::Member), [Member]);
-    assert_eq!(allowing(Need::Node), [Restoring, Joining, Member, Moving, Rebuilding]);
+    assert_eq!(allowing(Need::NoChange), [Uninitialised, Member]);
+    assert_eq!(allowing(Need::Member(Replica::Open)), [Member]);
+    assert_eq!(allowing(Need::Node(Replica::Open)), [Restoring, Joining, Member, Moving, Rebuilding]);
 }
 
 #[tokio::test]
@@ -138,4 +142,25 @@ async fn a_transition_outside_the_table_is_fatal_and_changes_nothing() {
     let fatal = state.advance(Member).unwrap_err().to_string();
     assert!(fatal.contains("from Uninitialised to Member"), "{fatal}");
     assert_eq!(state.member().err(), Some(LifecycleError::Uninitialised));
+}
+
+#[tokio::test]
+async fn a_wait_ends_exactly_when_the_check_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = State::for_test(dir.path());
+    let needs = [Need::Started, Need::BootstrapAttempt, Need::NoCluster, Need::NoChange];
+    let met = || {
+        let checks = needs.map(|need| state.check(need).is_ok());
+        assert_eq!(needs.map(|need| state.wait_for(need).now_or_never().is_some()), checks);
+        checks
+    };
+    state.set_awaits_bootstrap(true);
+    assert_eq!(met(), [false; 4]);
+    state.advance(Uninitialised).unwrap();
+    assert_eq!(met(), [false, false, true, true]);
+    state.set_started();
+    state.advance(Bootstrapping).unwrap();
+    assert_eq!(met(), [true, false, false, false]);
+    state.advance(Member).unwrap();
+    assert_eq!(met(), [true, true, false, true]);
 }

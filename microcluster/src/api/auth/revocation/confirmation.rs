@@ -113,7 +113,10 @@ impl Revocation {
     /// The node that can confirm the access. One that is being rebuilt may not have the caller's rows yet.
     fn node(&self) -> Option<Arc<Node>> {
         let GrantedAccess { state, admission, .. } = &*self.0;
-        state.joined_node().ok().filter(|node| node.app_db.internal().serial() == admission.node || state.is_member())
+        state
+            .joined_node()
+            .ok()
+            .filter(|node| node.app_db.internal().serial() == admission.node || state.member().is_ok())
     }
 }
 

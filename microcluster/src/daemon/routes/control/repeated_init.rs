@@ -29,6 +29,7 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
     let token = (!request.join_token.is_empty()).then(|| JoinToken::decode(request.join_token.expose()));
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
+        let lifecycle = state.lifecycle();
         match state.member() {
             Ok(node) => {
                 let name = request.name.as_ref();
@@ -46,7 +47,7 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
             Err(LifecycleError::Resetting) => {
                 let settings = state.settings();
                 let limit = settings.hook_timeout.saturating_mul(RESET_HOOKS).saturating_add(settings.drain_timeout);
-                let reset = state.until(|now| now != Lifecycle::Resetting);
+                let reset = state.leaves(Lifecycle::Resetting);
                 timeout(limit.saturating_add(WAIT_TIMEOUT), reset).await.map_err(|_| LifecycleError::Resetting)?;
             }
             Err(LifecycleError::Initialising) => {
@@ -55,8 +56,7 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
                 {
                     node.trust_refresher.token_addresses.lock().clone_from(&token.join_addresses);
                 }
-                let ended = state.until(|now| !now.is_initialising());
-                timeout_at(deadline, ended).await.map_err(|_| in_progress())?;
+                timeout_at(deadline, state.leaves(lifecycle)).await.map_err(|_| in_progress())?;
             }
             Err(_) => return Ok(()),
         }

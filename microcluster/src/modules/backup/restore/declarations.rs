@@ -9,6 +9,7 @@ use rusqlite::Connection;
 
 use super::Restores;
 use crate::db::{self, AsInternal, Consistency, Counter, Statement};
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::supervisor::{RetryPolicy, Task};
 
@@ -29,7 +30,7 @@ impl Restores {
         }
         task.set_policy(RetryPolicy::strict(Backoff::new(Duration::from_secs(1), Duration::from_mins(1))));
         loop {
-            node.upgrades.wait_until_upgraded().await;
+            node.upgrades.wait_for(Replica::Upgraded).await;
             let (unchanged, restores) = (vec![Statement::new("SELECT 1")], self.clone());
             let database = node.app_db.internal().accepting_unmigrated();
             let mistakes = database.internal().try_on_schema(unchanged, move |schema| restores.mistakes(schema)).await;

@@ -9,6 +9,7 @@ use std::convert::Infallible;
 
 use crate::db::{self, Consistency, Watch};
 use crate::error::Error;
+use crate::membership::upgrade::Replica;
 use crate::node::Node;
 use crate::state::State;
 
@@ -30,7 +31,7 @@ impl State {
             let run = async {
                 // The standing may still be that of the replaced tables.
                 node.upgrades.refresh().await?;
-                node.upgrades.wait_until_serving().await;
+                node.upgrades.wait_for(Replica::Connected).await;
                 work().await?;
                 std::future::pending::<Result<Infallible, Error>>().await
             };

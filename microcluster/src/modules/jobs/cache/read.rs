@@ -109,7 +109,7 @@ impl Read<'_> {
     }
 
     async fn wait(&self, state: &State, freshness: Freshness, is_local: bool) -> Result<LoadedValue> {
-        if self.node.phase.get() == Phase::Closed && !state.is_member() {
+        if self.node.phase.get() == Phase::Closed && state.member().is_err() {
             return Err(self.cache.unavailable("is loaded only after the bootstrap or join; read its tables instead"));
         }
         let run_is_over = async {

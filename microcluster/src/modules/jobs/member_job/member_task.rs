@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::MemberJob;
+use crate::membership::upgrade::Replica;
 use crate::modules::jobs::retry_backoff::recovery_time;
 use crate::node::Node;
 use crate::state::State;
@@ -28,7 +29,7 @@ pub(super) async fn keep_running(job: &MemberJob, state: &State, node: &Arc<Node
             None => {}
             Some(Some(_)) if awaits_upgrade => {
                 task.succeeded();
-                node.upgrades.wait_until_upgraded().await;
+                node.upgrades.wait_for(Replica::Upgraded).await;
             }
             Some(Some(error)) => {
                 task.failed(&error);
