@@ -39,6 +39,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
+              runbook: doc/troubleshooting.md#writes-are-slow
               summary: Writes in the cluster db wait for the write lock
               description: One in ten waits for more than a second. `microctl sql --running` shows the holder.
       - eval_time: 10m
@@ -48,6 +49,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db, instance: a }
             exp_annotations:
+              runbook: doc/repair.md#a-member-cannot-apply-a-write
               summary: a cannot apply a committed write
               description: It lacks disk space or memory, or meets I/O errors. `microctl status` says what it needs.
       - eval_time: 10m
@@ -59,6 +61,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: a }
             exp_annotations:
+              runbook: doc/problems.md#disk_hangs
               summary: "Members with a stalled disk: 1"
               description: They respond, but cannot write to disk. `microctl status` lists them.
       - eval_time: 4m
@@ -68,6 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: b }
             exp_annotations:
+              runbook: doc/problems.md#unresponsive
               summary: b is down
               description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
       - eval_time: 10m
@@ -77,6 +81,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
+              runbook: doc/problems.md#no_quorum
               summary: The cluster db has no quorum and rejects writes
               description: A majority of the voters is unreachable. Start the members that are down.
       - eval_time: 15m
@@ -100,6 +105,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: old, certificate: server }
             exp_annotations:
+              runbook: doc/problems.md#certificate
               summary: The certificate server of old expires soon
               description: "It expires in 1d 0h 0m 0s. See `microctl certificates --help`."
   # All members are down, or reject Prometheus: a failed scrape marks their series as stale.
@@ -125,6 +131,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
+              runbook: doc/monitoring.md#prometheus-metrics
               summary: Prometheus cannot scrape any member of the cluster db
               description: >-
                 All members are down, or Prometheus has an expired token or an outdated trust.pem. Its Targets page
@@ -147,6 +154,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: b }
             exp_annotations:
+              runbook: doc/problems.md#backup
               summary: b has a failed or overdue backup
               description: "`microctl status` shows the cause."
       - eval_time: 150m
@@ -154,6 +162,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
+              runbook: doc/problems.md#access
               summary: "Users of db with expiring or expired credentials: 2"
               description: "`microctl status` lists them. Prometheus's own token may be affected."
   - interval: 5m
@@ -170,6 +179,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
+              runbook: doc/problems.md#bucket
               summary: Backup uploads of db to S3 are failing
               description: "`microctl status` shows the cause."
       - eval_time: 30m
@@ -177,6 +187,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: a, issuer: corp }
             exp_annotations:
+              runbook: doc/problems.md#issuer
               summary: a cannot fetch the keys of the OIDC issuer corp
               description: "`microctl status` shows the cause."
       - eval_time: 30m
@@ -186,6 +197,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
+              runbook: doc/problems.md#gap
               summary: The log of db in S3 has a gap
               description: "`microctl backup list` shows the restorable time ranges."
       - eval_time: 110m
@@ -208,6 +220,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
+              runbook: doc/problems.md#bucket_mismatch
               summary: A failover would change or stop the S3 backups of db
               description: "`microctl status` shows the member and its settings."
       - eval_time: 23h
@@ -215,6 +228,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
+              runbook: doc/problems.md#bucket_loss
               summary: Backups of db have disappeared from S3
               description: "`microctl status` shows which ones."
       - eval_time: 23h
@@ -222,6 +236,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
+              runbook: doc/problems.md#foreign_writer
               summary: Another cluster has written to the S3 prefix of db
               description: "`microctl status` shows what happened."
       - eval_time: 25h
@@ -242,6 +257,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, kind: corrupt }
             exp_annotations:
+              runbook: doc/problems.md#corrupt
               summary: The cluster db has a problem of the kind corrupt
               description: "`microctl status` shows the cause and the remedy, on the member that exports the problem."
       - eval_time: 10m
@@ -249,6 +265,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: b }
             exp_annotations:
+              runbook: doc/repair.md#rebuilds
               summary: The database of b was rebuilt
               description: "`microctl events` shows the reason. Check the disk of that member."
   - interval: 1m
@@ -263,6 +280,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
+              runbook: doc/problems.md#replicas_differ
               summary: The members of db have different data
               description: "`microctl cluster verify` shows them, and `microctl cluster repair` makes them equal."
   # Service discovery drops all targets.

@@ -1,5 +1,6 @@
 # Prometheus alerting rules, one for each condition that needs an operator. `job` is the job name in your scrape
 # configuration (see monitoring.md). tests/incidents/README.md lists the incidents on which the rules are tested.
+# The annotation `runbook` is the path of the alert's entry in the handbook.
 #
 # An incident fires one alert for its cause, and at most one for its effect. A rule yields to an earlier one through
 # the series ALERTS, so keep their order. `changes(…) > 4` finds a condition that keeps returning, but never lasts.
@@ -14,6 +15,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/monitoring.md#prometheus-metrics
           summary: Prometheus cannot scrape any member of the cluster {{ $labels.job }}
           description: >-
             All members are down, or Prometheus has an expired token or an outdated trust.pem. Its Targets page
@@ -27,6 +29,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#unresponsive
           summary: "{{ $labels.instance }} is down"
           description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
       - alert: MicroclusterMemberCrashed
@@ -36,6 +39,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/monitoring.md#logs
           summary: "{{ $labels.instance }} has restarted after a crash"
           description: Check the daemon's log, and the kernel's log for an out-of-memory kill.
       - alert: MicroclusterNoQuorum
@@ -44,6 +48,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/problems.md#no_quorum
           summary: The cluster {{ $labels.job }} has no quorum and rejects writes
           description: A majority of the voters is unreachable. Start the members that are down.
       - alert: MicroclusterMemberUnreachable
@@ -55,6 +60,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/troubleshooting.md#a-member-is-unreachable
           summary: The leader cannot reach {{ $value }} members
           description: Prometheus does not see them down, so check the network. `microctl cluster list` shows them.
       - alert: MicroclusterDiskHangs
@@ -69,6 +75,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#disk_hangs
           summary: "Members with a stalled disk: {{ $value }}"
           description: They respond, but cannot write to disk. `microctl status` lists them.
       - alert: MicroclusterLeaderChangesOften
@@ -77,6 +84,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/high-availability.md#failover
           summary: The cluster {{ $labels.job }} has frequent leader elections
           description: The network or a disk is slow. Compare the disk sync latency of all members.
       - alert: MicroclusterSlowDisk
@@ -86,6 +94,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/high-availability.md#slow-members
           summary: The disk of {{ $labels.instance }} is slow
           description: The p99 disk sync latency is {{ $value | humanizeDuration }}, which delays writes.
       - alert: MicroclusterWritesWait
@@ -95,6 +104,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/troubleshooting.md#writes-are-slow
           summary: Writes in the cluster {{ $labels.job }} wait for the write lock
           description: One in ten waits for more than a second. `microctl sql --running` shows the holder.
       - alert: MicroclusterDiskFull
@@ -106,6 +116,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/repair.md#full-disks
           summary: The disk of {{ $labels.instance }} is almost full, or has just been full
           description: Free disk space or inodes. Below 64 MiB, the member rejects writes.
       - alert: MicroclusterApplyBlocked
@@ -118,6 +129,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/repair.md#a-member-cannot-apply-a-write
           summary: "{{ $labels.instance }} cannot apply a committed write"
           description: It lacks disk space or memory, or meets I/O errors. `microctl status` says what it needs.
       - alert: MicroclusterFollowerBehind
@@ -129,6 +141,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#behind
           summary: "{{ $labels.member }} is {{ $value }} log entries behind the leader"
           description: Check its disk and its network.
       - alert: MicroclusterQuorumInterrupted
@@ -141,6 +154,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/high-availability.md#network-partitions-and-split-brain
           summary: "Members of {{ $labels.job }} that briefly had no quorum: {{ $value }}"
           description: They could not write for more than 5 s. Check the network, and `microctl events`.
       - alert: MicroclusterFaultToleranceLost
@@ -157,6 +171,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/monitoring.md#fault-tolerance
           summary: One more failure of a member or a failure domain can stop the cluster {{ $labels.job }}
           description: Repair or replace the missing voter. `microctl status` says what can fail.
       - alert: MicroclusterReplicasDiffer
@@ -165,6 +180,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/problems.md#replicas_differ
           summary: The members of {{ $labels.job }} have different data
           description: "`microctl cluster verify` shows them, and `microctl cluster repair` makes them equal."
       - alert: MicroclusterCertificateEnds
@@ -177,6 +193,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#certificate
           summary: The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires soon
           description: "It expires in {{ $value | humanizeDuration }}. See `microctl certificates --help`."
       - alert: MicroclusterAccessEnds
@@ -185,6 +202,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#access
           summary: "Users of {{ $labels.job }} with expiring or expired credentials: {{ $value }}"
           description: "`microctl status` lists them. Prometheus's own token may be affected."
       - alert: MicroclusterBackupFails
@@ -193,6 +211,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#backup
           summary: "{{ $labels.instance }} has a failed or overdue backup"
           description: "`microctl status` shows the cause."
       - alert: MicroclusterBucketFails
@@ -201,6 +220,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#bucket
           summary: Backup uploads of {{ $labels.job }} to S3 are failing
           description: "`microctl status` shows the cause."
       - alert: MicroclusterBucketHasGap
@@ -208,6 +228,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#gap
           summary: The log of {{ $labels.job }} in S3 has a gap
           description: "`microctl backup list` shows the restorable time ranges."
       - alert: MicroclusterBucketLostObjects
@@ -215,6 +236,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/problems.md#bucket_loss
           summary: Backups of {{ $labels.job }} have disappeared from S3
           description: "`microctl status` shows which ones."
       - alert: MicroclusterBucketHasForeignWriter
@@ -222,6 +244,7 @@ groups:
         labels:
           severity: critical
         annotations:
+          runbook: doc/problems.md#foreign_writer
           summary: Another cluster has written to the S3 prefix of {{ $labels.job }}
           description: "`microctl status` shows what happened."
       - alert: MicroclusterBucketSettingsDiffer
@@ -230,6 +253,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#bucket_mismatch
           summary: A failover would change or stop the S3 backups of {{ $labels.job }}
           description: "`microctl status` shows the member and its settings."
       - alert: MicroclusterIssuerFails
@@ -238,6 +262,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#issuer
           summary: "{{ $labels.instance }} cannot fetch the keys of the OIDC issuer {{ $labels.issuer }}"
           description: "`microctl status` shows the cause."
       - alert: MicroclusterCheckFails
@@ -249,6 +274,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#check
           summary: The health check {{ $labels.check }} of {{ $labels.instance }} is failing
           description: "`microctl status` shows the cause."
       - alert: MicroclusterRefusesRequests
@@ -257,6 +283,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/limits.md#backpressure
           summary: "{{ $labels.instance }} rejects requests with 429 because it is overloaded"
           description: Spread the clients over more members, or raise `--requests`.
       - alert: MicroclusterHasProblem
@@ -293,6 +320,7 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/problems.md#{{ $labels.kind }}
           summary: The cluster {{ $labels.job }} has a problem of the kind {{ $labels.kind }}
           description: "`microctl status` shows the cause and the remedy, on the member that exports the problem."
       - alert: MicroclusterMemberRebuilt
@@ -300,5 +328,6 @@ groups:
         labels:
           severity: warning
         annotations:
+          runbook: doc/repair.md#rebuilds
           summary: The database of {{ $labels.instance }} was rebuilt
           description: "`microctl events` shows the reason. Check the disk of that member."

@@ -3,6 +3,7 @@
 
 mod metrics;
 mod state_files;
+mod transcripts;
 mod tutorial;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,9 +38,7 @@ fn the_book_builds_with_every_page_and_diagram() {
 
 #[test]
 fn the_summary_lists_every_page_once() {
-    let mut linked = links(&read(&doc().join(SUMMARY)));
-    // The heading of a folded group has no page.
-    linked.retain(|link| !link.is_empty());
+    let linked = links(&read(&doc().join(SUMMARY)));
     let listed: BTreeSet<_> = linked.iter().cloned().collect();
     assert_eq!(listed.len(), linked.len(), "a page is listed twice: {linked:?}");
     assert_eq!(listed, pages());
@@ -47,7 +46,7 @@ fn the_summary_lists_every_page_once() {
 
 #[test]
 fn the_first_path_stays_short() {
-    let first: Vec<_> = links(&read(&doc().join(SUMMARY))).into_iter().take_while(|link| !link.is_empty()).collect();
+    let first = links(read(&doc().join(SUMMARY)).split("\n# ").nth(1).unwrap());
     let words: usize = first.iter().map(|page| read(&doc().join(page)).split_whitespace().count()).sum();
     assert!(first.len() == 9 && words <= 11_000, "{words} words in {first:?}; move a section to a reference page");
 }
@@ -83,6 +82,21 @@ fn every_link_has_a_target() {
     }
     assert!(checked > 100, "only {checked} links were found");
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_alert_links_to_its_entry() {
+    let rules = read(&doc().join("alerts.yml"));
+    let alerts: Vec<_> = rules.split("- alert: ").skip(1).collect();
+    assert!(alerts.len() > 20, "only {} alerts were found", alerts.len());
+    for alert in alerts {
+        let name = alert.lines().next().unwrap();
+        let link = alert.lines().find_map(|line| line.trim().strip_prefix("runbook: "));
+        let link = link.unwrap_or_else(|| panic!("{name} has no runbook"));
+        // problems.md has a heading for each kind, so one stands for all.
+        let link = link.replace("{{ $labels.kind }}", "no_quorum");
+        assert_eq!(resolve(&doc().with_file_name("README.md"), &link), Ok(()), "{name}: {link}");
+    }
 }
 
 #[test]

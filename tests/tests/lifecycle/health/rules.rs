@@ -99,7 +99,8 @@ fn every_kind_of_problem_is_found_from_every_member_and_has_one_author() {
 #[test]
 fn the_incidents_cover_every_kind_in_the_handbook() {
     let (page, incidents) = (read("../doc/problems.md"), Incident::all("c1"));
-    let documented: BTreeSet<_> = page.split("(**").skip(1).map(|rest| rest.split_once("**)").unwrap().0).collect();
+    let documented: BTreeSet<_> =
+        page.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect();
     let covered = incidents.iter().flat_map(Incident::expected).map(|(kind, _)| kind).collect();
     // A member that awaits its rebuild has no record, and the others see it as `rebuilding` or `majority_without_data`.
     // A warning is neither found nor exported as a problem.

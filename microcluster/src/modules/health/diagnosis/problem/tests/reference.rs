@@ -1,5 +1,6 @@
 //! Generates `doc/problems.md` from the declarations, and checks the checked-in page.
 
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use super::super::{Problem, Topic};
@@ -14,7 +15,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the declarations of the problems by a test. Do not edit. -->
 
-This page lists every problem that `microctl status` reports, followed by its `kind` in the
+This page lists every problem that `microctl status` reports, under its `kind` in the
 [metric](monitoring.md#prometheus-metrics) `microcluster_problems`. `…` stands for a name, a number or a cause, so
 search for a few words of your message that contain none of these. [Troubleshooting](troubleshooting.md) has the
 errors of other commands.
@@ -39,22 +40,27 @@ fn the_checked_in_page_matches_the_declarations() {
     );
 }
 
+/// A kind with messages on several topics stands under the first, so that an alert's link leads to all of them.
 fn page() -> String {
-    let topic = |problem: &Problem| problem.declaration().topic;
     let mut examples = all();
-    examples.sort_by_key(topic);
-    let mut page = INTRODUCTION.to_owned();
-    for section in examples.chunk_by(|a, b| topic(a) == topic(b)) {
-        page += &format!("\n## {}\n\n", heading(topic(&section[0])));
-        page.extend(section.chunk_by(|a, b| discriminant(a) == discriminant(b)).map(list_item));
+    examples.sort_by_key(|problem| problem.declaration().topic);
+    let (mut page, mut topics, mut kinds) = (INTRODUCTION.to_owned(), BTreeSet::new(), BTreeSet::new());
+    for first in examples.iter().filter(|problem| kinds.insert(problem.kind())) {
+        let topic = first.declaration().topic;
+        if topics.insert(topic) {
+            page += &format!("\n## {}\n", heading(topic));
+        }
+        page += &format!("\n### `{}`\n", first.kind());
+        let of_kind: Vec<_> = examples.iter().filter(|problem| problem.kind() == first.kind()).collect();
+        page.extend(of_kind.chunk_by(|a, b| discriminant(*a) == discriminant(*b)).map(entry));
     }
     page
 }
 
-/// The messages of one kind of problem, followed by their explanation.
-fn list_item(examples: &[Problem]) -> String {
-    let messages: Vec<_> = examples.iter().map(|problem| format!("`{problem}` (**{}**)", problem.kind())).collect();
-    format!("- {}\\\n  {}\n", messages.join(" or\\\n  "), examples[0].handbook())
+/// The messages of one problem, followed by their explanation.
+fn entry(examples: &[&Problem]) -> String {
+    let messages: Vec<_> = examples.iter().map(|problem| format!("> {problem}\n")).collect();
+    format!("\n{}\n{}\n", messages.join(">\n"), examples[0].handbook())
 }
 
 fn heading(topic: Topic) -> &'static str {
