@@ -34,7 +34,7 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     let file = text(&path);
     let back_up = ["backup", file];
     let (taken, _) = tokio::join!(microctl(other, &back_up), first.sql("CREATE TABLE beside (a)"));
-    assert_eq!(taken.stderr, "");
+    assert_eq!(taken.stderr, format!("wrote the backup to {file} (1 MiB)\n"));
     taken.done();
     let again = microctl(other, &back_up).await;
     assert!(again.stderr.contains("overwrote the existing"), "{again:?}");

@@ -106,7 +106,9 @@ async fn machines_join_after_one_approval() {
     assert!(shown.contains("failure domain,7"), "{shown}");
 
     let command = ["cluster", "approve", "--filter", "machine.labels['rack'] == 'a1'"];
-    assert_eq!(microctl(&fleet.first, &command).await.done(), "");
+    let approved = microctl(&fleet.first, &command).await;
+    assert_eq!(approved.stderr.matches("will join as").count(), 3, "{approved:?}");
+    assert_eq!(approved.done(), "");
     assert_eq!(fleet.wait_members(4).await.iter().filter(|member| member.never_votes).count(), 3);
     fleet.wait_nothing_left().await;
     let listed = microctl(&fleet.first, &["cluster", "list", "-l", "rack=a1", "--format", "csv"]).await.done();

@@ -20,7 +20,7 @@ use crate::cli::command_line::member_selection::Target;
 use crate::cli::command_line::output_file;
 use crate::cli::terminal::confirmation::{confirm, is_attended, require_consent};
 use crate::cli::terminal::exit_code::Usage;
-use crate::cli::terminal::output::{Listing, Output, note, print, print_bytes, show_warnings, tell, whole_seconds};
+use crate::cli::terminal::output::{Listing, Output, note, print, print_bytes, show_warnings, whole_seconds};
 use crate::cli::terminal::progress::{ProgressLine, with_steps};
 use progress::Meter;
 
@@ -153,7 +153,7 @@ impl Backup {
         let client = client().await?;
         let written = to_file(&client, local, &file, state_dir.as_deref(), force);
         let bytes = replacing(file.display(), has_content(&file), yes, written).await?;
-        tell(&format!("wrote the backup to {} ({} MiB)", file.display(), bytes.div_ceil(1 << 20)));
+        note(&format!("wrote the backup to {} ({} MiB)", file.display(), bytes.div_ceil(1 << 20)));
         Ok(())
     }
 }

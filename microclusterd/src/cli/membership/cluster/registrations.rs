@@ -5,7 +5,7 @@ use clap::Args;
 use microcluster_client::{Approval, Client, Name, RegistrationRecord, RegistrationState};
 
 use super::labels;
-use crate::cli::terminal::output::{Listing, Output, note, tell};
+use crate::cli::terminal::output::{Listing, Output, note};
 
 #[derive(Debug, Args)]
 pub struct Waiting {
@@ -69,7 +69,7 @@ impl Approve {
         for machine in chosen {
             let approved = client.approve(&machine.fingerprint, &approval).await?;
             let name = approved.joins_as.unwrap_or(approved.name);
-            tell(&format!("{} at {} will join as {name}", short(machine), machine.address));
+            note(&format!("{} at {} will join as {name}", short(machine), machine.address));
         }
         Ok(())
     }
