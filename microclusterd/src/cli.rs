@@ -1,9 +1,11 @@
 //! The commands and options of `microctl`, for reuse in an application's own CLI.
 //!
 //! The groups are layered, and each uses only those before it: `terminal`, `command_line`, `connection`, the commands
-//! in `security`, `data`, `requests`, `monitoring`, `membership` and `kubernetes`, then `console` and `demo`.
+//! in `security`, `data`, `requests`, `monitoring`, `membership` and `kubernetes`, then `completions`, `console` and
+//! `demo`.
 
 mod command_line;
+mod completions;
 mod connection;
 mod console;
 mod data;
@@ -21,14 +23,14 @@ mod terminal;
 use std::pin::Pin;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::daemon::DemoDaemon;
 use command_line::global_flags::GlobalFlags;
 
-pub use command_line::completions::{Completions, ShellCommand};
 pub use command_line::merged::Merged;
 pub use command_line::suggestions::parse;
+pub use completions::{Completions, ShellCommand};
 pub use connection::target_selection::Context;
 pub use kubernetes::apiservice::Arguments as ApiService;
 pub use kubernetes::kubeconfig::Arguments as Kubeconfig;
@@ -277,6 +279,8 @@ pub fn main() -> ExitCode {
         MicroctlCommand::Envtest(arguments) => arguments.main(),
         #[cfg(not(feature = "apiserver"))]
         MicroctlCommand::Envtest { .. } => crate::absent_feature::exit("envtest"),
-        MicroctlCommand::Shell(command) => block_on(async { command.run::<Microctl>() }),
+        MicroctlCommand::Shell(command) => {
+            block_on(async { command.run_for(Microctl::command(), packaged_daemon::dir) })
+        }
     }
 }

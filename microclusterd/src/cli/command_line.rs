@@ -1,7 +1,6 @@
-//! Parsing of the command line: shared flags, help, suggestions and completions.
+//! Parsing of the command line: shared flags, help and suggestions.
 
 pub(super) mod argument_order;
-pub(super) mod completions;
 pub(super) mod global_flags;
 pub(super) mod help;
 pub(super) mod member_selection;

@@ -20,12 +20,16 @@ pub(super) fn select(context: &mut Context, command: &MicroctlCommand) {
     if context.state_dir.is_some() || !is_read_only(command) {
         return;
     }
-    let options = fs::read(OPTIONS_FILE).unwrap_or_default();
-    let dir = state_dir(&String::from_utf8_lossy(&options));
-    if dir.is_dir() {
+    if let Some(dir) = dir() {
         note(&format!("Using the package's state directory {}; --state-dir selects another one.", dir.display()));
         context.state_dir = Some(dir);
     }
+}
+
+/// The package's state directory, if it exists.
+pub(super) fn dir() -> Option<PathBuf> {
+    let options = fs::read(OPTIONS_FILE).unwrap_or_default();
+    Some(state_dir(&String::from_utf8_lossy(&options))).filter(|dir| dir.is_dir())
 }
 
 /// The directory that the last assignment in the unit's `EnvironmentFile=` names, or the default.

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -105,6 +106,7 @@ fn wrong_usage_is_exit_code_2_and_prints_nothing_on_standard_output() {
         (&["sql", ""], "empty"),
         (&["sql", ".nope"], ".schema"),
         (&["sql", ".mode csv"], "-f csv"),
+        (&["sql", ".import people.csv people"], "--import FILE TABLE"),
         (&["query", "SELECT 1"], "`sql`"),
         (&["query", "https://127.0.0.1:9000/core/1.0"], "--remote"),
         (&["query", "-H", "a", "/"], "Content-Type: text/plain"),
@@ -203,7 +205,7 @@ fn statements_are_read_from_standard_input() {
         String::from_utf8(request).unwrap()
     });
     let mut microctl = Command::new(MICROCTL)
-        .args(["sql", "-"])
+        .arg("sql")
         .env("MICROCLUSTER_STATE_DIR", dir.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -217,9 +219,42 @@ fn statements_are_read_from_standard_input() {
 }
 
 #[test]
-fn completions_and_manual_are_complete() {
-    let completions = stdout(&run(MICROCTL, &["completions", "bash"]));
-    assert!(completions.contains("waitready") && completions.contains("--expire-after"));
+fn the_shell_asks_the_program_under_its_own_name() {
+    for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
+        let script =
+            stdout(&Command::new(MICROCTL).arg0("/opt/shopctl").args(["completions", shell]).output().unwrap());
+        assert!(script.replace('"', "").contains(&format!(" shopctl completions {shell} -- ")), "{script}");
+    }
+}
+
+#[test]
+fn completion_needs_no_daemon() {
+    let config = tempfile::tempdir().unwrap();
+    let silent = UnixListener::bind(config.path().join("control.socket")).unwrap();
+    for (line, expected) in [
+        ("wait", "waitready"),
+        ("tokens add --exp", "--expire-after"),
+        ("restore Cargo.t", "Cargo.toml"),
+        ("--remote Cargo.t", ""),
+        ("--state-dir /nowhere cluster remove c", ""),
+        ("cluster remove c", ""),
+    ] {
+        let mut command = Command::new(MICROCTL);
+        command.args(["completions", "fish", "--", "microctl"]).args(line.split(' '));
+        let output = command
+            .env("XDG_CONFIG_HOME", config.path())
+            .env("MICROCLUSTER_STATE_DIR", config.path())
+            .output()
+            .unwrap();
+        assert_eq!(stdout(&output).split(['\t', '\n']).next(), Some(expected), "{line}");
+        assert!(output.status.success() && output.stderr.is_empty(), "{line}: {output:?}");
+    }
+    silent.set_nonblocking(true).unwrap();
+    assert_eq!(silent.incoming().take_while(Result::is_ok).count(), 1, "only the last line needs this daemon");
+}
+
+#[test]
+fn the_manual_is_complete() {
     let manual = stdout(&run(MICROCTL, &["man"]));
     assert!(manual.contains(".TH microctl"), "{manual}");
     assert!(manual.contains("MICROCTL TOKENS ADD") && manual.contains("expire\\-after"));
@@ -276,6 +311,11 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         ("tokens remove c2", "mean 'tokens revoke'?"),
         ("tokens delete c2", "mean 'tokens revoke'?"),
         ("api", "'query PATH'"),
+        ("snapshot save x.db", "'backup FILE'"),
+        ("cluster list --json", "'-f json'"),
+        ("--json status", "'-f json'"),
+        ("sql x -o json", "'-f json'"),
+        ("cluster remove c2 --json", "to pass '--json' as a value"),
         ("upgrade", "'cluster upgrade'"),
         ("tokens create c4", "'tokens add'"),
         ("cluster rename shop", "--name"),

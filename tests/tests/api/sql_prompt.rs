@@ -15,10 +15,15 @@ struct Prompt(Child);
 
 impl Prompt {
     async fn open(dir: &Path) -> Prompt {
-        // `script`, from util-linux, runs a command on a pseudo-terminal. A dumb one gets no escape sequences.
+        // A dumb terminal gets no escape sequences.
+        Prompt::open_on("dumb", dir).await
+    }
+
+    async fn open_on(terminal: &str, dir: &Path) -> Prompt {
+        // `script`, from util-linux, runs a command on a pseudo-terminal.
         let mut script = Command::new("script");
         script.args(["-qec", r#"stty -echo; exec "$MICROCTL" sql -f csv --timeout 10m"#, "/dev/null"]);
-        script.env("MICROCTL", microctl_command().as_std().get_program()).env("SHELL", "/bin/sh").env("TERM", "dumb");
+        script.env("MICROCTL", microctl_command().as_std().get_program()).env("SHELL", "/bin/sh").env("TERM", terminal);
         script.env("MICROCLUSTER_STATE_DIR", dir).env_remove("XDG_STATE_HOME").env_remove("HOME");
         let mut prompt =
             Prompt(script.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap());
@@ -185,6 +190,15 @@ async fn a_session_belongs_to_its_user_on_every_member() {
     assert!(microctl(admin, &["sql", "--running"]).await.done().contains(" as ann"));
     microctl(admin, &["users", "remove", "ann"]).await.done();
     assert_eq!(admin.sql("INSERT INTO t VALUES (2); SELECT a FROM t").await, [[json!(2)]]);
+}
+
+#[tokio::test]
+async fn tab_completes_a_table_of_this_session() {
+    let cluster = TestCluster::start(1).await;
+    let mut prompt = Prompt::open_on("xterm", &cluster.any().dir()).await;
+    prompt.run(&[("CREATE TABLE orders (id);", "Rows affected", "sql> ")]).await;
+    prompt.press("INSERT INTO ord\t VALUES (1);\n").await;
+    eventually("the row exists", async || cluster.any().sql("SELECT id FROM orders").await.pop().ok_or("no row")).await;
 }
 
 #[tokio::test]

@@ -14,6 +14,9 @@ async fn only_a_terminal_gets_fitted_tables_and_the_leader() {
         let shown = on_terminal(daemon, &format!("microctl cluster {command}")).await.done();
         assert_eq!(shown.contains("voter (leader)"), is_marked, "{shown}");
     }
+    assert_eq!(microctl(daemon, &["cluster", "list"]).await.stderr, "The leader is c1.\n");
+    assert_eq!(microctl(daemon, &["cluster", "list", "-f", "json"]).await.stderr, "");
+    assert_eq!(microctl(daemon, &["sql", "-f", "csv,header", "SELECT '1' AS a"]).await.done(), "a\n\"1\"\n");
 }
 
 #[tokio::test]
@@ -37,4 +40,7 @@ async fn without_a_quorum_commands_name_the_ways_out() {
         assert!(!text.contains("cluster edit"), "{text}");
     }
     microctl(daemon, &["sql", "--local", "SELECT * FROM sqlite_schema"]).await.done();
+    let tab = r#"source <("$MICROCTL" completions bash); COMP_WORDS=(microctl cluster remove c) COMP_CWORD=3
+        _clap_complete_microctl microctl c; echo "${COMPREPLY[@]}""#;
+    assert_eq!(on_terminal(daemon, tab).await.done(), "c1 c2 c3\n");
 }

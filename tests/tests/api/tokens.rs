@@ -27,6 +27,7 @@ async fn a_join_token_and_an_invitation_can_come_from_standard_input_or_a_file()
     };
     remote(&["remote", "add", "prod", "--invitation-file", file.to_str().unwrap()]).await;
     assert!(remote(&["--remote", "prod", "cluster", "list"]).await.contains("c2"));
+    assert_eq!(remote(&["completions", "fish", "--", "microctl", "--remote", ""]).await, "prod\n");
 }
 
 #[tokio::test]

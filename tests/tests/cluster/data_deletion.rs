@@ -30,6 +30,7 @@ async fn a_removal_deletes_the_backups_of_its_cluster_and_names_the_others() {
         let foreign = own.with_file_name("other.tar.gz");
         microctl(other.any(), &["backup", foreign.to_str().unwrap()]).await.done();
         let removed = microctl(through, &["cluster", "remove", member.name().as_str(), "--delete-data"]).await;
+        assert!(removed.stdout.is_empty() && removed.stderr.contains("is no longer a member"), "{removed:?}");
         assert!(removed.stderr.ends_with(&format!("away: {}\n", foreign.display())), "{removed:?}");
         removed.done();
         member.wait_uninitialised().await;

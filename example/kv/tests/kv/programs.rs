@@ -43,6 +43,9 @@ fn the_store_is_used_from_the_command_line() {
     kvctl(state_dir, &["init", "k1", &address_free().to_string(), "--bootstrap", "--config", "owner=anna"]);
     kvctl(state_dir, &["waitready", "-t", "60"]);
 
+    let typed = ["kvctl", "--state-dir", state_dir.to_str().unwrap(), "cluster", "show", "k"];
+    assert_eq!(kvctl(state_dir, &[&["completions", "fish", "--"], &typed[..]].concat()), "k1\n");
+
     let mut watch = kvctl_command(state_dir, &["watch", "a"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut watched = BufReader::new(watch.stdout.take().unwrap()).lines();
     let _watch = Process(watch);
@@ -82,10 +85,8 @@ fn help_completions_and_manual_are_complete() {
     for command in ["get", "put", "watch", "init", "cluster", "sql", "completions", "man"] {
         assert!(help.contains(command), "{command} is missing in\n{help}");
     }
-    let completions = kvctl(Path::new("/nowhere"), &["completions", "bash"]);
-    for part in ["_kvctl", "--if-revision", "waitready"] {
-        assert!(completions.contains(part), "{part} is missing in\n{completions}");
-    }
+    let completions = kvctl(Path::new("/nowhere"), &["completions", "fish", "--", "kvctl", "put", "--if"]);
+    assert!(completions.starts_with("--if-revision"), "{completions}");
     let manual = kvctl(Path::new("/nowhere"), &["man"]);
     assert!(manual.contains(".TH kvctl") && manual.contains("KVCTL TOKENS ADD"), "{manual}");
     let examples = kvctl(Path::new("/nowhere"), &["init", "--help"]);

@@ -11,7 +11,8 @@ use microcluster_client::{Client, Name, Server};
 use crate::cli::terminal::output::note;
 
 pub(crate) const ID: &str = "target";
-const VALUE_NAME: &str = "MEMBER";
+/// The value name of an argument for which the shell offers the members.
+pub(crate) const MEMBER: &str = "MEMBER";
 /// A group with only the command's own flag, which an application's flag does not set.
 const OWN: &str = "OwnTarget";
 
@@ -23,7 +24,7 @@ pub struct Target {
 
 /// Whether this is the flag of a [`Target`].
 pub(crate) fn is_flag(argument: &Arg) -> bool {
-    argument.get_id() == ID && argument.get_value_names().is_some_and(|names| names == [VALUE_NAME])
+    argument.get_id() == ID && argument.get_value_names().is_some_and(|names| names == [MEMBER])
 }
 
 impl Args for Target {
@@ -31,7 +32,7 @@ impl Args for Target {
         // A `String`, because an application's global flag of this name receives the value too.
         let parser = |text: &str| text.parse::<Name>().map(|name| name.to_string());
         let help = "Run the command on this member [default: the member that receives it]";
-        command.arg(Arg::new(ID).long(ID).group(OWN).value_name(VALUE_NAME).value_parser(parser).help(help))
+        command.arg(Arg::new(ID).long(ID).group(OWN).value_name(MEMBER).value_parser(parser).help(help))
     }
 
     fn augment_args_for_update(command: Command) -> Command {

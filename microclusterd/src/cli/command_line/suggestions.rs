@@ -18,19 +18,23 @@ const DESTRUCTIVE: [&str; 11] =
 const REMOVALS: &[&str] = &["remove", "revoke", "unset", "delete", "del", "rm", "drop", "destroy", "purge"];
 
 /// Words that people know from other programs, the command that they mean here, and the tip.
-const MEANINGS: [(&[&str], &str, &str); 11] = [
+const MEANINGS: [(&[&str], &str, &str); 12] = [
     (&["member", "members", "node", "nodes", "peers"], "cluster", "'cluster list' lists the members"),
     (&["ui", "gui", "web", "dashboard"], "console", "'console' opens the web console"),
     (&["join", "bootstrap"], "init", "'init --bootstrap' creates a cluster, and 'init --token' joins one"),
     (&["health", "info"], "status", "'status' shows cluster health"),
     (&["query", "shell", "db"], "sql", "'sql' runs statements, or opens a prompt"),
     (&["api", "curl", "get", "request"], "query", "'query PATH' sends a request to any route"),
+    (&["snapshot"], "backup", "'backup FILE' saves the cluster's data, and 'restore FILE' restores it"),
     (&["rename"], "cluster", "'cluster settings --name' renames the cluster"),
     (&["version"], "status", "'--version' shows the client version, and 'status --details' the daemon version"),
     (&["stop"], "shutdown", "'shutdown' stops this daemon, which keeps its data"),
     (&["start"], "waitready", "the daemon is a separate binary: start it, for example with systemctl"),
     (&["restart"], "shutdown", "restart the daemon the same way it was started, for example with systemctl"),
 ];
+
+/// The flags with which other programs select an output format.
+const FORMAT_FLAGS: [&str; 3] = ["--json", "-o", "--output"];
 
 /// Words with the same meaning. A group's first command in a list is suggested for the other words.
 const SYNONYMS: [&[&str]; 7] = [
@@ -114,13 +118,20 @@ fn escaped(mut error: clap::Error) -> clap::Error {
     clap::Error::raw(error.kind(), escape::text(text.strip_prefix("error: ").unwrap_or(&text)))
 }
 
-fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> clap::Error {
+fn with_tips(mut error: clap::Error, program: &Command, arguments: &[OsString]) -> clap::Error {
     let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
             let word = text(ContextKind::InvalidSubcommand);
             let (group, path) = typed_group(program, arguments, &word);
             with_command_tips(error, group, &path, &word)
+        }
+        ErrorKind::UnknownArgument
+            if FORMAT_FLAGS.contains(&&*text(ContextKind::InvalidArg))
+                && prints_json(typed_group(program, arguments, "--").0) =>
+        {
+            error.remove(ContextKind::SuggestedArg);
+            with_tip(error, "'-f json' prints JSON, and '--help' lists the other formats")
         }
         ErrorKind::UnknownArgument
             if arguments.iter().any(|argument| argument == "sql")
@@ -133,6 +144,11 @@ fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> c
         }
         _ => error,
     }
+}
+
+fn prints_json(command: &Command) -> bool {
+    let format = command.get_arguments().find(|flag| flag.get_short() == Some('f'));
+    format.is_some_and(|flag| flag.get_possible_values().iter().any(|value| value.matches("json", false)))
 }
 
 /// The command below which `word` was typed, and the words that lead to it, each followed by a space.

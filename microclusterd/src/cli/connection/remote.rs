@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
+use clap_complete::{ArgValueCandidates, CompletionCandidate};
 use microcluster::NewFile;
 use microcluster_client::internal::{KnownCluster, MEMBER_SERVER_NAME, RESPONSE_TIMEOUT, accept, generate_identity};
 use microcluster_client::{
@@ -64,11 +65,13 @@ Examples:
     /// Fetch and trust a cluster's new certificate after `certificates renew cluster`
     Renew {
         /// Local name of the cluster
+        #[arg(add = completer())]
         name: Name,
     },
     /// Remove a remote cluster from this machine and delete its local credentials
     Remove {
         /// Local name of the cluster
+        #[arg(add = completer())]
         name: Name,
     },
 }
@@ -106,6 +109,7 @@ pub struct Add {
 #[derive(Debug, Args)]
 pub struct Login {
     /// Local name of the cluster
+    #[arg(add = completer())]
     name: Name,
     #[command(flatten)]
     way: LoginFlags,
@@ -434,6 +438,13 @@ fn confirm(address: &HostAddress, shown: Fingerprint) -> anyhow::Result<()> {
     eprint!("The cluster at {address} presented the certificate\n  {shown}\nIs that your cluster? [y/N] ");
     ensure!(is_confirmed()?, "nothing was sent to the server at {address}");
     Ok(())
+}
+
+/// Offers the names of the remote clusters to the shell.
+pub(super) fn completer() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        all().iter().flatten().map(|(name, _)| CompletionCandidate::new(name.as_str())).collect::<Vec<_>>()
+    })
 }
 
 /// All remote clusters, by name.

@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use microcluster::App;
 use microcluster_client::{Client, Name};
 
-use super::remote::Remote;
+use super::remote::{Remote, completer};
 use crate::cli::terminal::exit_code::Usage;
 
 /// The help would otherwise mix the global flags with those of each command.
@@ -28,7 +28,7 @@ struct Flags {
     #[arg(long, global = true, display_order = AFTER_OWN_FLAGS, value_name = "DIR", env = "MICROCLUSTER_STATE_DIR")]
     state_dir: Option<PathBuf>,
     /// Connect to a remote cluster that was added with `microctl remote add`
-    #[arg(long, global = true, display_order = AFTER_OWN_FLAGS, value_name = "NAME")]
+    #[arg(long, global = true, display_order = AFTER_OWN_FLAGS, value_name = "NAME", add = completer())]
     remote: Option<Name>,
 }
 

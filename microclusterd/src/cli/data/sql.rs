@@ -2,6 +2,7 @@
 
 mod catalog;
 mod classify;
+mod completion;
 mod export;
 mod go_daemon;
 mod hints;
@@ -27,6 +28,7 @@ use microcluster_client::sql::{PARTIAL_DUMP, ScriptReader};
 use microcluster_client::{
     Client, Consistency, RunningStatement, SqlRequest, SqlResponse, SqlResultType, SqlResults, StatementKind,
 };
+use rustix::fs::{FileType, fstat};
 
 use crate::cli::command_line::member_selection::Target;
 use crate::cli::terminal::exit_code::Usage;
@@ -36,6 +38,7 @@ use crate::cli::terminal::output::{
 use catalog::Lookup;
 
 pub(crate) use catalog::{definition, is_system_table};
+pub(crate) use completion::local_names;
 pub(crate) use export::{csv_file, is_blob};
 
 const HELP: &str = "\
@@ -51,11 +54,12 @@ const HELP: &str = "\
 .exit             exit the prompt (or press Ctrl-D)
 
 In TABLE, % matches any text. Add --system to include the system tables.
-End a statement with a semicolon. Ctrl-C cancels it.
+End a statement with a semicolon. Ctrl-C cancels it. Tab completes a table's name.
 After BEGIN, the prompt shows *, or ! once the transaction has failed.
 A transaction that blocks other writers times out; --timeout gives it longer.
 Without BEGIN, the statements of one input run as one transaction.
 ";
+const IMPORT_ADVICE: &str = "run `microctl sql --import FILE TABLE` in a shell";
 /// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
 /// What running statements wait for.
@@ -67,7 +71,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 All statements in one call run as one atomic transaction, except that a script of more than 16 MiB on standard input \
-is loaded in chunks. On a terminal, `microctl sql` without a query opens an interactive prompt.
+is loaded in chunks. Without a query, `microctl sql` runs a piped script, or opens a prompt on a terminal.
 
 Examples:
   microctl sql \"SELECT name, role FROM core_cluster_members\"
@@ -75,7 +79,7 @@ Examples:
   microctl sql \"INSERT INTO orders (day) VALUES (date()); SELECT * FROM orders\"
   microctl sql --timeout 2m \"CREATE INDEX by_day ON orders (day)\"
   microctl sql .dump > backup.sql
-  sqlite3 app.db .dump | microctl sql -
+  sqlite3 app.db .dump | microctl sql
   microctl sql --import people.csv people
   microctl sql -f csv --header \"SELECT * FROM people\" > people.csv")]
 pub struct Arguments {
@@ -118,9 +122,17 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// The argument. Without one, a pipe or a file on standard input is a script, unlike a terminal or `/dev/null`.
+    fn query(&self) -> Option<&str> {
+        let has_other_task = self.import.is_some() || self.running || self.cancel.is_some();
+        let is_script =
+            fstat(io::stdin()).is_ok_and(|input| FileType::from_raw_mode(input.st_mode) != FileType::CharacterDevice);
+        self.query.as_deref().or((is_script && !has_other_task).then_some("-"))
+    }
+
     /// What the command waits for; `None` if it reads from the terminal.
     pub(crate) fn awaited(&self) -> Option<&'static str> {
-        match self.query.as_deref() {
+        match self.query() {
             _ if self.import.is_some() => Some("the import"),
             Some("-") => (!io::stdin().is_terminal()).then_some("the script to be read and run"),
             Some(_) => Some(AWAITED),
@@ -129,13 +141,16 @@ impl Arguments {
     }
 
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let form = Form { format: self.output.format, has_header: self.header };
-        let query = self.query.as_deref();
+        let form = match self.output.format {
+            Format::CsvWithHeader => Form { format: Format::Csv, has_header: true },
+            format => Form { format, has_header: self.header },
+        };
+        let query = self.query();
         if self.target.is_named_for_command() && !self.local {
             bail!(Usage::new("--target applies only to --local: all members give the same result otherwise"));
         }
         if self.running {
-            return list_running(client, form.format).await;
+            return list_running(client, self.output.format).await;
         }
         if let Some(id) = &self.cancel {
             return cancel_running(client, id).await;
@@ -185,7 +200,7 @@ impl Arguments {
             None if io::stdin().is_terminal() && io::stdout().is_terminal() => {
                 prompt::run_prompt(client, form, self.timeout).await
             }
-            None => Err(Usage::new("no query: pass one as an argument, or `-` to read it from standard input").into()),
+            None => Err(Usage::new("no query: pass one as an argument, or pipe a script to standard input").into()),
         }
     }
 }
@@ -228,6 +243,7 @@ async fn run_with(client: &Client, query: &str, form: Form, consistency: Consist
             let (name, _) = prompt_commands::split(command);
             bail!(Usage::new(match prompt_commands::alternative(name) {
                 Some(alternative) => format!("{name} works only at the prompt; use {alternative}"),
+                None if name == ".import" => format!("there is no .import; {IMPORT_ADVICE}"),
                 None => format!("unknown command {command}; .help lists the commands, such as .tables and .schema"),
             }))
         }

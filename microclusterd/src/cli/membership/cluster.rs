@@ -18,6 +18,7 @@ use microcluster::{RaftMember, Readdressed, diagnosis};
 use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberStatus, Name};
 
 use crate::cli::Context;
+use crate::cli::command_line::member_selection::MEMBER;
 use crate::cli::terminal::exit_code::about_member;
 use crate::cli::terminal::output::{Field, Format, Listing, Output, note, print, tell, time_or_never};
 use crate::cli::terminal::waiting;
@@ -31,6 +32,7 @@ pub enum Command {
     /// Show one member
     Show {
         /// Name of the member
+        #[arg(value_name = MEMBER)]
         name: Name,
         #[command(flatten)]
         output: Output,
@@ -130,8 +132,11 @@ impl Command {
                 };
                 let selects = !selector.is_empty() || filter.is_some();
                 members.retain(|member| selector.iter().all(|condition| condition.matches(&member.labels)));
-                let leader = marked_leader(client, output.format).await;
+                let leader = shown_leader(client, output.format).await;
                 output.format.print(&members, |m| listing(m, leader.as_ref(), show_labels, output.format))?;
+                if let Some(leader) = leader.filter(|_| !io::stdout().is_terminal()) {
+                    note(&format!("The leader is {leader}."));
+                }
                 // The list shows which members an upgrade waits for, but not why it fails.
                 if members.iter().any(|member| member.status == MemberStatus::Upgrading)
                     && let Some(waits) = client.daemon_status().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
@@ -156,7 +161,7 @@ impl Command {
             Command::Refuse(arguments) => arguments.run(client).await,
             Command::Show { name, output } => {
                 let member = client.cluster_member(&name).await.map_err(about_member(&name))?;
-                let leader = marked_leader(client, output.format).await;
+                let leader = shown_leader(client, output.format).await;
                 output.format.print(&member, |member| details(member, leader.as_ref()))
             }
             Command::Verify(output) => verify::verify(client, output).await,
@@ -265,9 +270,9 @@ fn details(member: &Member, leader: Option<&Name>) -> Listing {
     listing
 }
 
-/// The leader, for a table on a terminal. Scripts compare the role, so their output has no mark.
-async fn marked_leader(client: &Client, format: Format) -> Option<Name> {
-    if !(io::stdout().is_terminal() && matches!(format, Format::Table | Format::Compact)) {
+/// The leader, if the format is for people.
+async fn shown_leader(client: &Client, format: Format) -> Option<Name> {
+    if !format.is_table() {
         return None;
     }
     // The Go daemon does not have this route. A daemon still names the last leader after the quorum is lost.
@@ -275,8 +280,10 @@ async fn marked_leader(client: &Client, format: Format) -> Option<Name> {
     Some(status.leader?.name)
 }
 
+/// Marks the leader only on a terminal, because scripts compare the role.
 fn role(member: &Member, leader: Option<&Name>) -> Field {
-    Field::new(format!("{}{}", member.role.as_str(), if leader == Some(&member.name) { " (leader)" } else { "" }))
+    let is_marked = leader == Some(&member.name) && io::stdout().is_terminal();
+    Field::new(format!("{}{}", member.role.as_str(), if is_marked { " (leader)" } else { "" }))
 }
 
 fn status(status: MemberStatus) -> Field {
@@ -298,6 +305,7 @@ Writes pause briefly during the transfer, and do not fail. To keep the leader in
 settings --leader-domain`.")]
 pub struct LeaderArguments {
     /// Voter to transfer leadership to; without it, prints the name of the leader
+    #[arg(value_name = MEMBER)]
     name: Option<Name>,
 }
 

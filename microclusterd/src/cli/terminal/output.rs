@@ -41,6 +41,9 @@ pub enum Format {
     Compact,
     /// Comma-separated values, without a header
     Csv,
+    /// Comma-separated values, with a header
+    #[value(name = "csv,header")]
+    CsvWithHeader,
     /// CSV that is safe to open in a spreadsheet: with a header, and with an apostrophe before each formula
     Spreadsheet,
     /// One field per line, for `.mode line`
@@ -57,7 +60,7 @@ pub enum Format {
 pub struct Output {
     /// The selected output format.
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml")]
+    #[arg(help = "Output format: table, compact, csv, \"csv,header\", spreadsheet, json or yaml")]
     pub format: Format,
 }
 
@@ -117,7 +120,11 @@ pub(crate) fn prompt(message: &str) {
 
 impl Format {
     pub(crate) fn is_csv(self) -> bool {
-        matches!(self, Format::Csv | Format::Spreadsheet)
+        matches!(self, Format::Csv | Format::CsvWithHeader | Format::Spreadsheet)
+    }
+
+    pub(crate) fn is_table(self) -> bool {
+        matches!(self, Format::Table | Format::Compact)
     }
 
     /// Prints `objects` for programs, or the listing made from them for people.
@@ -138,8 +145,11 @@ impl Format {
             Format::Table => return Ok(Rendered { text: listing(objects).table(look), formula }),
             Format::Compact => return Ok(Rendered { text: listing(objects).compact(look), formula }),
             Format::Line => return Ok(Rendered { text: listing(objects).lines(look), formula }),
-            Format::Csv => {
-                let listing = listing(objects);
+            Format::Csv | Format::CsvWithHeader => {
+                let mut listing = listing(objects);
+                if self == Format::CsvWithHeader {
+                    listing.insert_header_row();
+                }
                 formula = listing.formula().map(|text| text.chars().take(40).collect());
                 listing.csv()
             }
@@ -232,6 +242,8 @@ mod tests {
         assert_eq!(rendered(Format::Table), table);
         assert_eq!(rendered(Format::Compact), "NAME   VOTES\nc1     true\na,\"b\"  false\n");
         assert_eq!(rendered(Format::Csv), "c1,true\n\"a,\"\"b\"\"\",false\n");
+        let with_header = rendered(Format::from_str("csv,header", false).unwrap());
+        assert_eq!(with_header, format!("NAME,VOTES\n{}", rendered(Format::Csv)));
         assert_eq!(rendered(Format::Spreadsheet), "\u{feff}NAME,VOTES\r\nc1,true\r\n\"a,\"\"b\"\"\",false\r\n");
         let json: serde_json::Value = serde_json::from_str(&rendered(Format::Json)).unwrap();
         assert_eq!(json[1]["name"], "a,\"b\"");
@@ -249,7 +261,7 @@ mod tests {
         for format in Format::value_variants() {
             let shown = format.render(Look::TERMINAL, &stored, listing).unwrap();
             assert!(shown.text.contains("[2J") && !shown.text.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{shown:?}");
-            assert_eq!(shown.formula.is_some(), *format == Format::Csv);
+            assert_eq!(shown.formula.is_some(), matches!(format, Format::Csv | Format::CsvWithHeader));
         }
         assert_eq!(Format::Csv.render(Look::PLAIN, &stored, listing).unwrap().text, format!("{stored}\n"));
     }

@@ -9,7 +9,7 @@ use crate::cli::Microctl;
 
 const MICROCTL: &str = "microctl ";
 /// The options that texts have between the program and its command, each with a value.
-const LEADING_OPTIONS: [&str; 2] = ["--state-dir", "--remote"];
+pub(crate) const LEADING_OPTIONS: [&str; 2] = ["--state-dir", "--remote"];
 
 static APPLICATION: OnceLock<Application> = OnceLock::new();
 

@@ -7,6 +7,8 @@ use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::{tokens, unquoted};
 use microcluster_db::internal::Pragma;
 
+use super::IMPORT_ADVICE;
+
 /// The kind of a statement in a long text.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StatementClass {
@@ -73,7 +75,8 @@ fn setting(statement: &str) -> Option<Setting> {
 pub(super) fn reject_invalid(statement: &str, line: usize) -> anyhow::Result<()> {
     if statement.starts_with('.') {
         let command = statement.split_whitespace().next().unwrap_or_default();
-        bail!("line {line}: {command} is a command of the sqlite3 shell, not SQL; remove the line");
+        let advice = if command == ".import" { IMPORT_ADVICE } else { "remove the line" };
+        bail!("line {line}: {command} is a command of the sqlite3 shell, not SQL; {advice}");
     }
     if let Some(at) = statement.find('\0') {
         let line = line + statement[..at].matches('\n').count();
@@ -176,6 +179,7 @@ mod tests {
             rejected("SELECT 1;\n\n.mode csv\nSELECT 2;")
                 .starts_with("line 3: .mode is a command of the sqlite3 shell")
         );
+        assert!(rejected(".import people.csv people").contains("--import FILE TABLE"));
         assert!(rejected("SELECT 1;\nSELECT\n'\0';").starts_with("line 3: a NUL byte"));
         assert_eq!(rejected("SELECT .5;\n\0\n-- .mode\n"), "");
     }

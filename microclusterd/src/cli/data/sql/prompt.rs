@@ -1,4 +1,4 @@
-//! The interactive `microctl sql` prompt, with history.
+//! The interactive `microctl sql` prompt, with history and completion.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,11 +9,13 @@ use microcluster_client::sql::Splitter;
 use microcluster_client::{Client, ClusterName};
 use microcluster_db::internal::support::tasks::blocking;
 use rustyline::error::ReadlineError;
-use rustyline::{Config, DefaultEditor};
+use rustyline::history::DefaultHistory;
+use rustyline::{CompletionType, Config, Editor};
 use signal_hook::consts::{SIGHUP, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::catalog::Lookup;
+use super::completion::TableNames;
 use super::prompt_commands::{mode, mode_name, script, split, switch};
 use super::session::Session;
 use super::{AWAITED, Form, unless_interrupted};
@@ -47,8 +49,9 @@ pub(super) async fn run_prompt(client: &Client, form: Form, timeout: Option<Dura
 /// Reads statements and runs them until the end of the input. An error is printed, and the prompt continues.
 async fn read_and_run(client: &Client, session: &mut Session) -> anyhow::Result<()> {
     let history = history_file();
-    let config = Config::builder().max_history_size(HISTORY_LENGTH_MAX)?.build();
-    let mut editor = DefaultEditor::with_config(config).context("cannot use this terminal")?;
+    let config = Config::builder().max_history_size(HISTORY_LENGTH_MAX)?.completion_type(CompletionType::List).build();
+    let mut editor = Editor::with_config(config).context("cannot use this terminal")?;
+    editor.set_helper(Some(TableNames(client.clone())));
     if let Some(history) = &history {
         // The file is missing the first time.
         let _ = editor.load_history(history);
@@ -113,7 +116,7 @@ async fn run(client: &Client, session: &mut Session, input: &str, has_timer: &mu
 }
 
 /// Reads lines up to the end of a statement, or a dot command; `None` at the end of the input.
-fn read_statement(editor: &mut DefaultEditor, name: &str) -> anyhow::Result<Option<String>> {
+fn read_statement(editor: &mut Editor<TableNames, DefaultHistory>, name: &str) -> anyhow::Result<Option<String>> {
     let (first, further) = (format!("{name}> "), format!("{:>1$}> ", "...", name.len()));
     let mut typed = Typed::default();
     loop {

@@ -5,11 +5,13 @@ use std::str::FromStr;
 use clap::Args;
 use microcluster_client::{Client, LabelError, LabelText, Labels, MemberUpdate, Name, RoleWish};
 
+use crate::cli::command_line::member_selection::MEMBER;
 use crate::cli::terminal::output::tell;
 
 #[derive(Debug, Args)]
 pub struct Label {
     /// Name of the member
+    #[arg(value_name = MEMBER)]
     name: Name,
     /// Labels to set, as KEY=VALUE; KEY= removes a label
     #[arg(required = true, value_name = "KEY=VALUE")]
@@ -19,6 +21,7 @@ pub struct Label {
 #[derive(Debug, Args)]
 pub struct Role {
     /// Name of the member
+    #[arg(value_name = MEMBER)]
     name: Name,
     #[command(flatten)]
     wish: Eligibility,

@@ -5,13 +5,15 @@ use microcluster::NO_RECOVERY;
 use microcluster::axum::http::{HeaderValue, StatusCode};
 use microcluster_client::{Client, Name};
 
+use crate::cli::command_line::member_selection::MEMBER;
 use crate::cli::terminal::confirmation::{confirm, is_attended};
 use crate::cli::terminal::exit_code::about_member;
-use crate::cli::terminal::output::{show_warnings, tell};
+use crate::cli::terminal::output::{note, show_warnings};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Name of the member, or of an absent machine whose rows are to be deleted
+    #[arg(value_name = MEMBER)]
     name: Name,
     /// Remove the member even if it is unreachable or its pre_remove hook fails. In a cluster of two, removing an
     /// unreachable member runs a recovery
@@ -53,8 +55,9 @@ impl Arguments {
             .await?;
             removed = remove(client.clone()).await;
         }
-        show_warnings(&removed.map_err(about_member(&name))?);
-        tell(&format!("{name} is no longer a member of the cluster"));
+        let warnings = removed.map_err(about_member(&name))?;
+        note(&format!("{name} is no longer a member of the cluster"));
+        show_warnings(&warnings);
         Ok(())
     }
 }

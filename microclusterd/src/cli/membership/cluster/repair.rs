@@ -8,6 +8,7 @@ use microcluster::diagnosis::Survey;
 use microcluster_client::{BucketStatus, Client, Error, Name};
 use tokio::time::Instant;
 
+use crate::cli::command_line::member_selection::MEMBER;
 use crate::cli::parse_duration;
 use crate::cli::terminal::confirmation::require_consent;
 use crate::cli::terminal::output::note;
@@ -25,7 +26,7 @@ Use it when `microctl status` or `microctl cluster verify` asks for it. The othe
 Each keeps its old database in database.damaged in its state directory. If the command is interrupted, run it again.")]
 pub struct Repair {
     /// The member whose data is correct
-    #[arg(long, value_name = "NAME", required_unless_present = "dismiss")]
+    #[arg(long, value_name = MEMBER, required_unless_present = "dismiss")]
     from: Option<Name>,
     /// Only dismiss the warnings about earlier repairs and skipped writes; the old databases stay
     #[arg(long, conflicts_with = "from")]

@@ -90,7 +90,7 @@ fn seconds_or_never(text: &str) -> Result<u64, DurationError> {
 pub(super) async fn warn_of_one_voter(client: &Client, members: &[Member], format: Format) {
     // With more voters there is no reason to read the settings, which takes long without a quorum.
     let voters = members.iter().filter(|report| report.role == Role::Voter).count();
-    if members.len() < MEMBERS_SAFE || voters >= MEMBERS_SAFE || !matches!(format, Format::Table | Format::Compact) {
+    if members.len() < MEMBERS_SAFE || voters >= MEMBERS_SAFE || !format.is_table() {
         return;
     }
     // Ignores errors, because the list must also work without a quorum.

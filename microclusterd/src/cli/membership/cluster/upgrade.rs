@@ -16,7 +16,7 @@ use clap::Args;
 use microcluster::diagnosis::unsafe_to_start;
 use microcluster_client::{Client, DaemonStatus, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
-use crate::cli::command_line::member_selection::Target;
+use crate::cli::command_line::member_selection::{MEMBER, Target};
 use crate::cli::monitoring::declarations;
 use crate::cli::monitoring::status::running_requests;
 use crate::cli::parse_duration;
@@ -48,8 +48,8 @@ pub struct Arguments {
     /// With --wait: continue although this member has problems
     #[arg(long, requires = "wait")]
     force: bool,
-    /// Continue the upgrade without these unreachable members
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    /// Continue the upgrade without these unreachable members, separated by commas
+    #[arg(long, value_name = MEMBER, value_delimiter = ',')]
     without: Vec<Name>,
     /// Exit with code 1 unless the upgrade is complete
     #[arg(long)]

@@ -138,6 +138,11 @@ impl Listing {
         self.rows.push(fields.into_iter().collect());
     }
 
+    /// For CSV, which has only the rows.
+    pub fn insert_header_row(&mut self) {
+        self.rows.insert(0, self.header.iter().map(Field::new).collect());
+    }
+
     /// For a spreadsheet that continues an earlier one.
     pub fn omit_header(&mut self) {
         self.has_header = false;
