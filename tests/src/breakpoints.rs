@@ -18,6 +18,7 @@ const HELD_DELAY_MAX: Duration = Duration::from_secs(5);
 impl Daemon {
     /// Suspends the daemon the next time it has done this step.
     pub fn hold_at(&self, step: &str) {
+        self.outages.begin_lasting_faults();
         // The rename is atomic, so the daemon never reads half a name.
         let new = self.dir().join("hold-at.new");
         fs::write(&new, step).and_then(|()| fs::rename(&new, self.dir().join(HOLD))).expect("the step");

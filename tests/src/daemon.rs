@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use microcluster_client::{
     Address, Client, Consistency, ControlRequest, DaemonStatus, Error, Fingerprint, Identity, Member, NOT_INITIALIZED,
     Name, Secret, ServerTrust, SqlRequest, TlsError, TokenRequest,
@@ -15,7 +16,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::binaries::binary;
-use crate::retry::{is_rejected_for_now, is_transient, retried};
+use crate::retry::{Outages, is_rejected_for_now, is_transient};
 use crate::status_invariant::{Process, Watchdog};
 use crate::{DEADLINE, Network, address_free, eventually};
 
@@ -42,6 +43,7 @@ pub struct Daemon {
     process: Option<Child>,
     /// Checks the status invariant of its cluster.
     pub(crate) watchdog: Option<Arc<Watchdog>>,
+    pub(crate) outages: Outages,
 }
 
 impl Daemon {
@@ -61,6 +63,7 @@ impl Daemon {
             environment: Vec::new(),
             process: None,
             watchdog: None,
+            outages: Outages::of_this_test(),
         }
     }
 
@@ -147,21 +150,29 @@ impl Daemon {
         assert!(self.process.is_none(), "{} runs already", self.name);
         self.process = Some(self.command().spawn().expect("the daemon"));
         self.watchdog.clone().iter().for_each(|watchdog| self.watch(watchdog));
+        if self.can_inject_faults() {
+            self.outages.begin_lasting_faults();
+        }
     }
 
     /// Includes the running process in the checks of a watchdog.
     pub(crate) fn watch(&mut self, watchdog: &Arc<Watchdog>) {
         watchdog.add(self.process_id(), Process { name: self.name.clone(), address: self.address, dir: self.dir() });
         self.watchdog = Some(watchdog.clone());
-        // Simulated networks and preloaded libraries exist to inject faults.
-        if !self.launcher.is_empty() || self.environment.iter().any(|(name, _)| name == "LD_PRELOAD") {
-            self.expect_faults();
+        if self.can_inject_faults() {
+            watchdog.start();
         }
     }
 
-    /// Checks from now on that no member of its cluster says "healthy" while writes fail. Killing or suspending a
-    /// daemon implies this, as do a simulated network and a preloaded library.
+    /// Whether the daemon has a simulated network or a preloaded library, which exist to inject faults.
+    fn can_inject_faults(&self) -> bool {
+        !self.launcher.is_empty() || self.environment.iter().any(|(name, _)| name == "LD_PRELOAD")
+    }
+
+    /// Declares faults that the harness does not inject itself. From now on, the daemons may reject requests, and no
+    /// member of this cluster may say "healthy" while writes fail.
     pub fn expect_faults(&self) {
+        self.outages.begin_lasting_faults();
         self.watchdog.iter().for_each(Watchdog::start);
     }
 
@@ -173,6 +184,7 @@ impl Daemon {
 
     fn take_process(&mut self) -> Option<Child> {
         let process = self.process.take()?;
+        self.outages.begin_fault(self.address);
         self.watchdog.iter().for_each(|watchdog| watchdog.remove(process.id()));
         Some(process)
     }
@@ -215,11 +227,12 @@ impl Daemon {
             self.client().ready().await
         })
         .await;
+        self.outages.end_fault(self.address);
     }
 
     /// Kills the process, as `kill -9` does.
     pub fn kill(&mut self) {
-        self.expect_faults();
+        self.watchdog.iter().for_each(Watchdog::start);
         let mut process = self.take_process().expect("the process runs");
         process.kill().expect("killing the process");
         process.wait().expect("waiting for the process");
@@ -233,6 +246,11 @@ impl Daemon {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
+        match signal {
+            Signal::CONT => self.outages.end_fault(self.address),
+            Signal::HUP => {}
+            _ => self.outages.begin_fault(self.address),
+        }
         let id = self.process_id();
         kill_process(Pid::from_raw(i32::try_from(id).unwrap()).unwrap(), signal).expect("sending the signal");
     }
@@ -240,7 +258,7 @@ impl Daemon {
     /// Suspends the process until `Signal::CONT`. Waits until all threads are stopped, because
     /// after SIGSTOP a thread may run on and respond until it is next scheduled.
     pub async fn suspend(&self) {
-        self.expect_faults();
+        self.watchdog.iter().for_each(Watchdog::start);
         self.signal(Signal::STOP);
         let tasks = format!("/proc/{}/task", self.process_id());
         eventually(&format!("{} is suspended", self.name), async || {
@@ -306,6 +324,7 @@ impl Daemon {
 
     /// Sets the cluster address that tests use from now on, after the daemon has moved.
     pub fn moved(&mut self, address: Address) {
+        self.outages.end_fault(self.address);
         self.address = address;
     }
 
@@ -361,12 +380,6 @@ impl Daemon {
         Identity::new(self.read("cluster.crt"), self.read("cluster.key"))
     }
 
-    /// Trust in the cluster's certificate alone.
-    #[must_use]
-    pub fn trust(&self) -> ServerTrust {
-        ServerTrust::pinned_pem(&self.read("cluster.crt")).expect("a certificate")
-    }
-
     /// The fingerprint of the certificate that the cluster address presents to ordinary clients.
     pub async fn shown_certificate(&self) -> Result<Fingerprint, Error> {
         let nothing = ServerTrust::Pinned(Fingerprint::of_der(b"no certificate"));
@@ -406,27 +419,26 @@ impl Daemon {
 
     /// Like [`Daemon::join`], but retries after a rejection or a timeout, unless the join has completed meanwhile.
     pub async fn join_retrying(&self, token: &Secret) {
-        let mut result = self.join(token).await;
-        if result.as_ref().is_err_and(is_transient) {
-            let join = || async { if self.members().await.is_ok() { Ok(()) } else { self.join(token).await } };
-            // The daemon rejects a second join in several ways while the first one continues.
-            result = retried(|_| true, join).await;
-        }
+        let join = async || if self.members().await.is_ok() { Ok(()) } else { self.join(token).await };
+        // The daemon rejects a second join in several ways while the first one continues.
+        let what = format!("{} joins", self.name);
+        let again = || eventually(&what, &join).map(Ok);
+        let result = self.retried(is_transient, self.join(token), again).await;
         result.unwrap_or_else(|e| panic!("{} cannot join: {e}", self.name));
     }
 
     /// Removes a member through this daemon. Retries on every error, because the leader may change
     /// or a member may respond late.
     pub async fn remove(&self, name: &Name) {
-        eventually(&format!("{name} is removed"), async || {
+        let remove = || async {
             match self.client().remove_cluster_member(name, false).await {
                 Ok(()) | Err(Error::Status { code: 404, .. }) => Ok(()),
                 // This daemon has removed itself.
                 Err(Error::Status { message, .. }) if *name == self.name && message == NOT_INITIALIZED => Ok(()),
                 Err(e) => Err(e),
             }
-        })
-        .await;
+        };
+        self.retried(|_| true, remove(), remove).await.unwrap_or_else(|e| panic!("{name} is not removed: {e}"));
     }
 
     /// Issues a join token for a name.
@@ -439,12 +451,8 @@ impl Daemon {
                 Err(e) => Err(e),
             }
         };
-        match client.add_token(&request).await {
-            // The lost response may have contained a token, and a name can have only one.
-            Err(e) if is_transient(&e) => retried(is_transient, replace).await,
-            result => result,
-        }
-        .expect("a token")
+        // A lost response may have contained a token, and a name can have only one.
+        self.retried(is_transient, client.add_token(&request), replace).await.expect("a token")
     }
 
     /// Runs SQL with linearizable reads and returns the rows of the last statement. Retries a rejected request, and a
@@ -452,7 +460,7 @@ impl Daemon {
     pub async fn sql(&self, query: &str) -> Vec<Vec<Value>> {
         let is_read = query.starts_with("SELECT ") && !query.contains(';');
         let may_retry = if is_read { is_transient } else { is_rejected_for_now };
-        retried(may_retry, || self.try_sql(query))
+        self.retried(may_retry, self.try_sql(query), || self.try_sql(query))
             .await
             .unwrap_or_else(|e| panic!("{}: {e} in {query:.200}", self.name))
     }

@@ -4,7 +4,10 @@
 //! Dropping them kills the processes and removes the directories. A failing test prints the tail of each daemon's log.
 //!
 //! `TestCluster`'s joins, `Daemon::token` and `Daemon::sql` retry after a 429 or 503, and after a 504 or a timeout
-//! where that cannot repeat a write. To see the first error, call `Daemon::join` or `Daemon::try_sql`.
+//! where that cannot repeat a write. To see the first error, call `Daemon::join` or `Daemon::try_sql`. A 429 or 503
+//! fails the test unless an injected fault, an election or `Daemon::expect_waits` explains it.
+//!
+//! [`Fixtures`] adds users and runs SQL, for these daemons and for members that run inside the test.
 //!
 //! Once a test kills, suspends or partitions a member of a `TestCluster`, the harness writes through every member each
 //! second. The test fails if `microctl status` says "healthy" although a member's writes have failed for ten seconds.
@@ -20,6 +23,7 @@ mod cluster;
 mod daemon;
 mod distance;
 pub mod evolving;
+mod fixtures;
 #[cfg(doctest)]
 mod handbook;
 mod identity;
@@ -35,11 +39,11 @@ pub mod pgbench;
 mod port;
 pub mod preload;
 mod raw_http;
+mod report;
 mod retry;
 mod rolling;
 pub mod s3_server;
 mod seed;
-mod skip;
 mod status_invariant;
 mod wait;
 mod writers;
@@ -49,6 +53,7 @@ pub use breakpoints::until_held;
 pub use cluster::TestCluster;
 pub use daemon::Daemon;
 pub use distance::Distance;
+pub use fixtures::{Fixtures, rows};
 pub use identity::{Authority, self_signed, untrusted};
 pub use ledger::Ledger;
 pub use microcluster::testing::{address_free, eventually};
@@ -59,8 +64,8 @@ pub use network::Network;
 pub use no_retry_clients::{Requests, Tally, Unretried};
 pub use port::reserved_port;
 pub use raw_http::{Answer, Caller, Payload, Protocol, Target};
+pub use report::report_skipped;
 pub use rolling::RollingUpgrade;
 pub use seed::Seed;
-pub use skip::report_skipped;
 pub use wait::{DEADLINE, until};
 pub use writers::Writers;

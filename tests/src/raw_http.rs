@@ -21,7 +21,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::{DEADLINE, Daemon, untrusted};
+use crate::{DEADLINE, Daemon, Fixtures, untrusted};
 
 /// The caller of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,7 +5,8 @@ use std::process::Stdio;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use cluster_tests::{
-    Caller, Daemon, Payload, Protocol, Target, TestCluster, address_free, eventually, reserved_port, untrusted,
+    Caller, Daemon, Fixtures, Payload, Protocol, Target, TestCluster, address_free, eventually, reserved_port,
+    untrusted,
 };
 use http::StatusCode;
 use microcluster::testing::core_routes;

@@ -1,6 +1,6 @@
 //! The user columns of the access control matrix: every route for each group.
 
-use cluster_tests::{Payload, Target, TestCluster, untrusted};
+use cluster_tests::{Fixtures, Payload, Target, TestCluster, untrusted};
 use microcluster_client::{Client, Invitation, Name, SqlPermissions, TablePattern, UserRequest};
 
 use super::access::ROUTES;

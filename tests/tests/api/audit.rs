@@ -1,6 +1,6 @@
 //! A member's audit log and log levels.
 
-use cluster_tests::{Caller, Daemon, Payload, Target, TestCluster, eventually, microctl};
+use cluster_tests::{Caller, Daemon, Fixtures, Payload, Target, TestCluster, eventually, microctl};
 use microcluster_client::UserRequest;
 use serde_json::Value;
 

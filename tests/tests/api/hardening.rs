@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster_tests::{
-    Authority, Caller, DEADLINE, Daemon, Payload, Target, TestCluster, eventually, self_signed, untrusted,
+    Authority, Caller, DEADLINE, Daemon, Fixtures, Payload, Target, TestCluster, eventually, self_signed, untrusted,
 };
 use microcluster_client::{Identity, KeyPair, Secret, client_config};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -1,6 +1,6 @@
 //! SQL with an `Idempotency-Key` runs only once, regardless of which members receive the request.
 
-use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually, microctl};
 use microcluster_client::{Client, Error, Secret, SqlPermissions, SqlRequest, UserRequest};
 use serde_json::{Value, json};
 

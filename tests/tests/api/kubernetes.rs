@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use cluster_tests::{Authority, Daemon, TestCluster, address_free, eventually, microctl};
+use cluster_tests::{Authority, Daemon, Fixtures, TestCluster, address_free, eventually, microctl};
 use http::Request;
 use microcluster_client::{Client, ServerTrust};
 use serde_json::json;

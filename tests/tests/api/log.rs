@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, PipeReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Stdio};
 
-use cluster_tests::{Daemon, eventually};
+use cluster_tests::{Daemon, Fixtures, eventually};
 use microcluster_client::LogLevels;
 use rustix::process::{Pid, Signal, kill_process};
 

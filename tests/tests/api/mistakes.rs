@@ -1,6 +1,6 @@
 //! A programmer's mistakes explain themselves.
 
-use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually, microctl};
 use http::Method;
 
 fn product(name: &str, arguments: &[&str]) -> Daemon {

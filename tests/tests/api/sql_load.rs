@@ -3,7 +3,9 @@
 use std::fmt::Write;
 use std::process::Stdio;
 
-use cluster_tests::{DEADLINE, Daemon, Finished, TestCluster, finished, microctl, microctl_command, microctl_with};
+use cluster_tests::{
+    DEADLINE, Daemon, Finished, Fixtures, TestCluster, finished, microctl, microctl_command, microctl_with,
+};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
@@ -21,10 +23,6 @@ CREATE TABLE album (id INTEGER PRIMARY KEY, artist INTEGER REFERENCES artist(id)
     }
     text.push_str("CREATE INDEX album_artist ON album (artist);\nCOMMIT;\n");
     text
-}
-
-async fn count(daemon: &Daemon, table: &str) -> serde_json::Value {
-    daemon.sql(&format!("SELECT count(*) FROM {table}")).await[0][0].clone()
 }
 
 /// Runs `microctl sql -` with any bytes as input, also invalid UTF-8.
@@ -57,10 +55,10 @@ async fn a_load_in_chunks_can_continue_after_an_error() {
     assert!((4_000..8_000).contains(&first), "{said}");
     // All lines before the named one are loaded, and no others.
     let loaded = first - HEAD_LINES - 1;
-    assert_eq!(count(daemon, "album").await, json!(loaded));
+    assert_eq!(daemon.count("album").await, loaded);
     let said = microctl_with(daemon, &["sql", "-", "--from-line", from], &good).await.done();
     assert_eq!(said, format!("Rows affected: {}\n", rows - loaded));
-    assert_eq!(count(daemon, "album").await, json!(rows));
+    assert_eq!(daemon.count("album").await, rows);
 }
 
 #[tokio::test]
@@ -115,7 +113,7 @@ async fn files_with_other_encodings_and_line_ends_are_loaded() {
         let said = load(daemon, input).await.failed();
         assert!(said.contains(named), "{said}");
     }
-    assert_eq!(count(daemon, "n").await, json!(5));
+    assert_eq!(daemon.count("n").await, 5);
 }
 
 #[tokio::test]
@@ -141,9 +139,9 @@ async fn a_file_of_16_mib_is_loaded_in_one_transaction() {
     let text: String = (0..ROWS).map(row).collect();
     let rejected = load(daemon, format!("{text}INSERT INTO t SELECT a FROM t;").as_bytes()).await.failed();
     assert!(rejected.contains("statement 17") && rejected.contains("UNIQUE"), "{rejected}");
-    assert_eq!(count(daemon, "t").await, json!(0));
+    assert_eq!(daemon.count("t").await, 0);
     load(daemon, text.as_bytes()).await.done();
-    assert_eq!(count(daemon, "t").await, json!(ROWS));
+    assert_eq!(daemon.count("t").await, ROWS);
 }
 
 #[tokio::test]
@@ -164,7 +162,7 @@ async fn a_csv_file_goes_in_and_out() {
     daemon.sql("CREATE UNIQUE INDEX people_id ON people (id)").await;
     let said = microctl_with(daemon, &import, "id,name\n5,new\n4,again\n").await.failed();
     assert!(said.contains("line 3: UNIQUE") && said.contains("nothing"), "{said}");
-    assert_eq!(count(daemon, "people").await, json!(4));
+    assert_eq!(daemon.count("people").await, 4);
     // A long file is loaded in chunks, and an error names its line.
     let rows: String = (10..4_000).map(|id| format!("{id},{}\n", "x".repeat(500))).collect();
     let wrong = format!("id,name\n{}", rows.replace("\n3900,", "\n3899,"));
@@ -174,7 +172,7 @@ async fn a_csv_file_goes_in_and_out() {
     let from = said.rsplit("--from-line ").next().unwrap();
     let rest = [&chunks[..], &["--from-line", from]].concat();
     microctl_with(daemon, &rest, &format!("id,name\n{rows}")).await.done();
-    assert_eq!(count(daemon, "people").await, json!(4 + 3_990));
+    assert_eq!(daemon.count("people").await, 4 + 3_990);
 }
 
 #[tokio::test]

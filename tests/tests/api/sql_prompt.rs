@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl, microctl_command};
+use cluster_tests::{DEADLINE, Daemon, Fixtures, TestCluster, eventually, microctl, microctl_command};
 use microcluster_client::{Client, Secret};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use cluster_tests::{Caller, Payload, Protocol, Target, TestCluster};
+use cluster_tests::{Caller, Fixtures, Payload, Protocol, Target, TestCluster};
 use serde_json::json;
 
 #[tokio::test]

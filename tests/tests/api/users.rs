@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_tests::{
-    DEADLINE, Daemon, Finished, Payload, Target, TestCluster, eventually, microctl, microctl_command, untrusted,
+    DEADLINE, Daemon, Finished, Fixtures, Payload, Target, TestCluster, eventually, microctl, microctl_command,
+    untrusted,
 };
 use microcluster_client::{Client, CredentialKind, Invitation, Name, Secret, ServerTrust, UserRequest, client_config};
 use rustls::pki_types::ServerName;

@@ -4,7 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use cluster_tests::{
-    Daemon, Finished, TestCluster, address_free, eventually, finished, microctl, microctl_command, reserved_port,
+    Daemon, Finished, Fixtures, TestCluster, address_free, eventually, finished, microctl, microctl_command,
+    reserved_port,
 };
 use microcluster_client::{Address, Client};
 use tempfile::TempDir;

@@ -6,7 +6,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl, microctl_command, microctl_with, until_held};
+use cluster_tests::{
+    DEADLINE, Daemon, Fixtures, TestCluster, eventually, microctl, microctl_command, microctl_with, until_held,
+};
 use microcluster::db::rusqlite::Connection;
 use microcluster_client::{Client, UserRequest};
 use serde_json::{Value, json};

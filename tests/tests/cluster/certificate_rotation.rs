@@ -3,7 +3,7 @@
 use std::assert_matches;
 use std::fs;
 
-use cluster_tests::{Authority, Daemon, TestCluster, Writers, eventually, microctl, self_signed};
+use cluster_tests::{Authority, Daemon, Fixtures, TestCluster, Writers, eventually, microctl, self_signed};
 use microcluster::App;
 use microcluster_client::{Client, Error, Fingerprint, KeyPair, ServerTrust};
 

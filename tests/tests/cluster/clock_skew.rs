@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use cluster_tests::evolving::Release;
 use cluster_tests::machine::{Machine, Setting};
-use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually, microctl};
 use http::Method;
-use microcluster_client::{Client, TicketRequest, Timestamp, TokenRequest, UserRequest};
+use microcluster_client::{TicketRequest, Timestamp, TokenRequest, UserRequest};
 
 const INSERT_TIME: &str = "INSERT INTO t VALUES (unixepoch())";
 
@@ -108,7 +108,7 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
         daemon.arguments(["--backup-every", "2s", "--backup-keep", "1"]);
         daemon.start_again().await;
         eventually("the member knows the right time", async || {
-            let user = Client::tls(daemon.address(), None, &daemon.trust()).unwrap().bearer(token.clone());
+            let user = daemon.anonymous().bearer(token.clone());
             user.cluster_members().await.map(drop)?;
             Ok::<_, microcluster_client::Error>(())
         })

@@ -1,6 +1,6 @@
 //! What forwarded traffic costs the daemons: descriptors, handshakes and memory.
 
-use cluster_tests::{Daemon, TestCluster, eventually};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually};
 use http::Method;
 use http_body_util::BodyExt;
 use microcluster_client::Client;

@@ -29,6 +29,7 @@ mod member_status;
 mod memory;
 pub(crate) mod oidc;
 mod operator_errors;
+mod outages;
 mod page_faults;
 mod partitions;
 mod pending_joins;

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use cluster_tests::{
-    Answer, DEADLINE, Daemon, Payload, Target, TestCluster, address_free, eventually, finished, microctl,
+    Answer, DEADLINE, Daemon, Fixtures, Payload, Target, TestCluster, address_free, eventually, finished, microctl,
     microctl_command,
 };
 use http::{Method, Request};

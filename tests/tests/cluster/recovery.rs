@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 
 use cluster_tests::{
-    Daemon, TestCluster, Writers, address_free, eventually, microctl, microctl_command, microctl_with,
+    Daemon, Fixtures, TestCluster, Writers, address_free, eventually, microctl, microctl_command, microctl_with,
 };
 use microcluster::{App, LogPosition, RaftMember};
 use microcluster_client::Role;

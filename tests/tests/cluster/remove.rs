@@ -1,6 +1,6 @@
 //! Removing members in every role and state, and rejoining them.
 
-use cluster_tests::{Daemon, Payload, Target, TestCluster, Writers, eventually, microctl};
+use cluster_tests::{Daemon, Fixtures, Payload, Target, TestCluster, Writers, eventually, microctl};
 use microcluster_client::Name;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use cluster_tests::{DEADLINE, Daemon, TestCluster, Writers, eventually};
+use cluster_tests::{DEADLINE, Daemon, Fixtures, TestCluster, Writers, eventually};
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;

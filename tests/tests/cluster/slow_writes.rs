@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_command};
-use microcluster_client::{Client, RunningStatement, Secret, StatementKind};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually, microctl, microctl_command};
+use microcluster_client::{RunningStatement, Secret, StatementKind};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -66,7 +66,7 @@ async fn a_revocation_cancels_the_write_that_it_waits_for() {
     let (admin, other) = (&cluster.members[0], &cluster.members[1]);
     admin.sql("CREATE TABLE t (a)").await;
     let token = microctl(admin, &["users", "token", "app", "--group", "app"]).await.done();
-    let user = Client::tls(other.address(), None, &other.trust()).unwrap().bearer(Secret::new(token.trim().to_owned()));
+    let user = other.anonymous().bearer(Secret::new(token.trim().to_owned()));
     for revocation in ["users sql grant app --read t", "users sql revoke app", "users remove app"] {
         microctl(admin, &["users", "sql", "grant", "app", "--write", "t"]).await.done();
         let (path, body) = ("/core/internal/sql?timeout_ms=60000", json!({"query": ENDLESS}));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_tests::{Daemon, TestCluster, address_free, eventually};
+use cluster_tests::{Daemon, Fixtures, TestCluster, address_free, eventually};
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use microcluster_client::Client;

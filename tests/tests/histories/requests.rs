@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_tests::orders::Step;
-use cluster_tests::{DEADLINE, Daemon, Seed, TestCluster, eventually};
+use cluster_tests::{DEADLINE, Daemon, Fixtures, Seed, TestCluster, eventually};
 use http::Method;
 use http_body_util::BodyExt;
-use microcluster_client::{Client, Name, RawResponse, Secret, UserRequest};
+use microcluster_client::{Client, Name, RawResponse, Secret};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -46,7 +46,8 @@ type Effects = BTreeMap<u64, Vec<(usize, Name)>>;
 async fn a_request_takes_effect_at_most_once_and_on_its_member() {
     let mut cluster = TestCluster::of((0..MEMBERS).map(|index| daemon(name(index).as_str())).collect()).await;
     let (run, mut seed) = (Run::begin(), Seed::new());
-    let (buyer, staller) = (token(&cluster, "buyer").await, token(&cluster, "staller").await);
+    let (buyer, staller) =
+        (cluster.any().user_token("buyer", &[]).await, cluster.any().user_token("staller", &[]).await);
     let addresses = cluster.members.iter().map(Daemon::address).cycle();
     let failover = |first| Client::any(addresses.clone().skip(first).take(MEMBERS), &cluster.any().trust()).unwrap();
     let clients: Vec<_> = (0..2 * MEMBERS).map(|first| failover(first).bearer(buyer.clone())).collect();
@@ -191,8 +192,4 @@ fn daemon(name: &str) -> Daemon {
 
 fn name(index: usize) -> Name {
     format!("c{}", index + 1).parse().unwrap()
-}
-
-async fn token(cluster: &TestCluster, user: &str) -> Secret {
-    cluster.any().client().add_user(&UserRequest::token(user.parse().unwrap())).await.unwrap()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_tests::machine::Machine;
-use cluster_tests::{Daemon, Network, Seed, TestCluster, address_free};
+use cluster_tests::{Daemon, Fixtures, Network, Seed, TestCluster, address_free};
 use microcluster_client::{Address, Client};
 use rand::rngs::StdRng;
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use microcluster::client::{Client, Error, MemberStatus, ServerTrust, SqlRequest};
+use cluster_tests::Fixtures;
+use microcluster::client::{Error, MemberStatus, SqlRequest};
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Builder, Daemon, Handle, SchemaUpdate, StartError};
 
@@ -112,11 +113,6 @@ impl Index<usize> for Site {
     }
 }
 
-async fn sql(member: &Member, query: &str) -> Vec<Vec<serde_json::Value>> {
-    let results = member.client().sql(&SqlRequest::new(query)).await.unwrap();
-    results.into_iter().last().and_then(|result| result.rows).unwrap_or_default()
-}
-
 async fn members(member: &Member) -> Vec<microcluster_client::Member> {
     member.client().cluster_members().await.unwrap()
 }
@@ -163,8 +159,8 @@ async fn wait_shown(member: &Member, expected: &[(&str, MemberStatus)]) {
 async fn check_upgraded<'a>(upgraded: impl Iterator<Item = &'a Member>) {
     for member in upgraded {
         wait_ready(member).await;
-        assert_eq!(sql(member, "SELECT count(*) FROM applied").await, [[1]]);
-        assert_eq!(sql(member, "SELECT count(*) FROM notes WHERE author <> 'nobody'").await, [[0]]);
+        assert_eq!(member.rows("SELECT count(*) FROM applied").await, [[1]]);
+        assert_eq!(member.rows("SELECT count(*) FROM notes WHERE author <> 'nobody'").await, [[0]]);
         write(member, "after").await;
         assert!(members(member).await.iter().all(|member| member.status == MemberStatus::Online));
     }
@@ -293,8 +289,7 @@ async fn a_lost_joiner_does_not_block_an_upgrade() {
         "schema_internal_version": own.schema_internal_version, "schema_external_version": V1,
         "extensions": own.extensions,
     });
-    let cluster = ServerTrust::pinned_pem(&std::fs::read_to_string(site[0].dir().join("cluster.crt")).unwrap());
-    let untrusted = Client::tls(site[0].address(), None, &cluster.unwrap()).unwrap();
+    let untrusted = site[0].anonymous();
     let path = format!("/core/internal/cluster?sqlite={}", rusqlite::version_number());
     let admitted: serde_json::Value = untrusted.query(http::Method::POST, &path, request).await.unwrap();
     assert!(admitted["member_id"].as_u64().is_some(), "{admitted}");
@@ -326,7 +321,7 @@ async fn a_member_can_be_downgraded_before_the_update_is_applied() {
     // The upgrade still waits, because the other two members are back at the old version.
     site.restart(2, &SCHEMA[..V2]).await;
     check_waiting(&site[2]).await;
-    assert_eq!(sql(&site[0], "SELECT count(*) FROM applied").await, [[0]]);
+    assert_eq!(site[0].rows("SELECT count(*) FROM applied").await, [[0]]);
     site.restart(0, &SCHEMA[..V2]).await;
     site.restart(1, &SCHEMA[..V2]).await;
     check_upgraded(site.cluster.members()).await;
@@ -531,23 +526,23 @@ async fn an_update_can_be_a_function() {
     let second =
         [first[0].clone(), first[1].clone(), SchemaUpdate::sql(two), number("renumber"), "DROP TRIGGER t ;;".into()];
     let mut site = Site::start(2, &first).await;
-    assert_eq!(sql(&site[1], "SELECT text FROM notes").await, [["by a function"]]);
+    assert_eq!(site[1].rows("SELECT text FROM notes").await, [["by a function"]]);
     for index in 0..2 {
         site.restart(index, &second).await;
     }
     for member in site.cluster.members() {
         wait_ready(member).await;
-        assert_eq!(sql(member, "SELECT text FROM notes ORDER BY id").await, [["note 1"], ["by a function"]]);
-        assert_eq!(sql(member, "SELECT count(*) FROM a").await, [[2]]);
+        assert_eq!(member.rows("SELECT text FROM notes ORDER BY id").await, [["note 1"], ["by a function"]]);
+        assert_eq!(member.rows("SELECT count(*) FROM a").await, [[2]]);
         let triggers = "SELECT count(*) FROM sqlite_schema WHERE type = 'trigger' AND name = 't'";
-        assert_eq!(sql(member, triggers).await, [[0]]);
+        assert_eq!(member.rows(triggers).await, [[0]]);
     }
 }
 
 async fn check_not_upgraded(site: &Site) {
     for member in site.cluster.members() {
         wait_ready(member).await;
-        assert_eq!(sql(member, "SELECT count(*) FROM applied").await, [[0]]);
+        assert_eq!(member.rows("SELECT count(*) FROM applied").await, [[0]]);
     }
 }
 
@@ -568,5 +563,5 @@ async fn an_upgrade_completes_without_pauses_between_the_restarts() {
     for member in site.cluster.members() {
         wait_ready(member).await;
     }
-    assert_eq!(sql(&site[0], "SELECT count(notes) FROM hosts").await, [[0]]);
+    assert_eq!(site[0].rows("SELECT count(notes) FROM hosts").await, [[0]]);
 }

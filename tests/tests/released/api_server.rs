@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use bytes::Bytes;
-use cluster_tests::{Daemon, address_free, eventually, microctl};
+use cluster_tests::{Daemon, Fixtures, address_free, eventually, microctl};
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use microcluster_client::Client;

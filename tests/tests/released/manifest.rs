@@ -8,7 +8,7 @@ use std::process::Command;
 use std::slice::SliceIndex;
 
 use bytes::Bytes;
-use cluster_tests::{Daemon, binary};
+use cluster_tests::{Daemon, Fixtures, binary};
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use microcluster_client::{Address, Client};

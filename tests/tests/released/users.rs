@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_tests::{DEADLINE, Daemon, TestCluster, binary, eventually, microctl};
+use cluster_tests::{DEADLINE, Daemon, Fixtures, TestCluster, binary, eventually, microctl};
 use futures_util::future::join_all;
 use http::Method;
 use microcluster_client::{Client, Secret, SqlPermissions, SqlRequest, UserRequest};
@@ -55,7 +55,7 @@ async fn serves_all(cluster: &TestCluster, tokens: &[Secret]) {
     for member in &cluster.members {
         let as_member = cluster.members[0].identity();
         let as_member = Client::tls(member.address(), Some(&as_member), &member.trust()).unwrap();
-        for client in tokens.iter().map(|token| client(member, token)).chain([as_member]) {
+        for client in tokens.iter().map(|token| member.anonymous().bearer(token.clone())).chain([as_member]) {
             eventually("the member has the issuer's keys", async || client.who_am_i().await).await;
             for query in ["INSERT INTO orders VALUES ('tea')", "SELECT count(*) FROM orders"] {
                 client.sql(&SqlRequest::new(query)).await.unwrap();
@@ -69,7 +69,8 @@ async fn serves_all(cluster: &TestCluster, tokens: &[Secret]) {
 }
 
 async fn rejects_after_a_restart(cluster: &mut TestCluster, index: usize, narrowed: &[Secret]) {
-    let clients: Vec<_> = narrowed.iter().map(|token| client(&cluster.members[index], token)).collect();
+    let clients: Vec<_> =
+        narrowed.iter().map(|token| cluster.members[index].anonymous().bearer(token.clone())).collect();
     assert!(cluster.members[index].stop().await.success());
     grant(&cluster.members[(index + 1) % 3], "other").await;
     let insert = SqlRequest::new("INSERT INTO orders VALUES ('forbidden')");
@@ -87,8 +88,4 @@ async fn grant(member: &Daemon, table: &str) {
     for group in ["shop", "corp:shop"] {
         eventually("the grant is stored", async || member.client().grant_sql(group, &permissions).await).await;
     }
-}
-
-fn client(member: &Daemon, token: &Secret) -> Client {
-    Client::tls(member.address(), None, &member.trust()).unwrap().bearer(token.clone())
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_tests::{DEADLINE, Payload, Target, orders, untrusted};
+use cluster_tests::{DEADLINE, Fixtures, Payload, Target, orders, untrusted};
 use futures_util::future::join_all;
 use microcluster::axum::body::Body;
 use microcluster::testing::{Cluster, eventually};
 use microcluster::{Access, ClientCertificates, Endpoint, Error, Json, Resources, Server, User, action};
-use microcluster_client::{Fingerprint, ServerTrust};
+use microcluster_client::Fingerprint;
 use tokio::sync::{Semaphore, watch};
 
 use super::forwarding::transports;
@@ -29,7 +29,7 @@ async fn start(members: usize, resources: Resources) -> Cluster {
 
 fn with_certificate(cluster: &Cluster) -> Target {
     let member = cluster.member(0);
-    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+    let trust = member.trust();
     Target::tls(member.address(), Some(&untrusted("client")), &trust)
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_tests::{DEADLINE, Payload, Protocol, Target, orders};
+use cluster_tests::{DEADLINE, Fixtures, Payload, Protocol, Target, orders};
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::BodyExt;
@@ -17,7 +17,7 @@ use microcluster::axum::{Router, routing::post};
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Access, Action, Builder, Caller, ClientAddress, Endpoint, Error, Json, Path, Resources, Response};
 use microcluster::{Server, State, WebSocketUpgrade, action, service};
-use microcluster_client::{Message, ServerTrust, UserRequest};
+use microcluster_client::{Message, UserRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::{Barrier, mpsc};
@@ -104,7 +104,7 @@ fn product(builder: Builder) -> Builder {
 }
 
 pub fn transports(member: &Member) -> [Target; 3] {
-    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+    let trust = member.trust();
     let tls = Target::tls(member.address(), None, &trust);
     [Target::unix(member.dir().join("control.socket")), tls.clone(), tls.protocol(Protocol::Http2)]
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_tests::{Answer, DEADLINE, Payload, Target};
+use cluster_tests::{Answer, DEADLINE, Fixtures, Payload, Target};
 use futures_util::{StreamExt, stream};
 use microcluster::axum::body::Body;
 use microcluster::axum::extract::ws;
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{Access, Endpoint, Json, Path, Resources, Response, Server, WebSocketUpgrade, action};
 use microcluster_apiserver::ApiServer;
-use microcluster_client::{Address, Message, ServerTrust, UserRequest};
+use microcluster_client::{Address, Message, UserRequest};
 use microcluster_hrana::Hrana;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -79,7 +79,7 @@ impl Fixture {
     /// Sends a request as the admin. Paths below `/api` go to the Kubernetes API.
     async fn send(&self, request: &str, content_type: &str, body: impl Into<Bytes>) -> Answer {
         let member = self.cluster.member(0);
-        let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+        let trust = member.trust();
         let address = if request.contains(" /api") { self.kubernetes } else { member.address() };
         let headers = [("authorization", self.authorization.as_str()), ("content-type", content_type)];
         Target::tls(address, None, &trust).send_with(request, Payload::bytes(body), &headers).await

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, RwLock};
 
-use cluster_tests::DEADLINE;
+use cluster_tests::{DEADLINE, Fixtures};
 use http::Method;
 use microcluster::db::Consistency;
-use microcluster::testing::{Cluster, Member, eventually};
+use microcluster::testing::{Cluster, eventually};
 use microcluster::{Access, Endpoint, Resources, Response, Result, Server, State, action};
-use microcluster_client::{Client, Empty, Error, Name, ServerTrust, UserRequest};
+use microcluster_client::{Client, Empty, Error};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -66,12 +66,6 @@ async fn get(client: Client, path: &'static str) -> Result<Empty, Error> {
     client.query(Method::GET, path, ()).await
 }
 
-async fn user(member: &Member, name: &str) -> Client {
-    let token = member.client().add_user(&UserRequest::token(name.parse::<Name>().unwrap())).await.unwrap();
-    let certificate = std::fs::read_to_string(member.dir().join("cluster.crt")).unwrap();
-    Client::tls(member.address(), None, &ServerTrust::pinned_pem(&certificate).unwrap()).unwrap().bearer(token)
-}
-
 #[tokio::test]
 async fn a_handler_that_blocks_the_runtime_stops_neither_raft_nor_status() {
     let (mut cluster, closed, mut arrivals) = start(3).await;
@@ -101,7 +95,7 @@ async fn a_handler_that_blocks_the_runtime_stops_neither_raft_nor_status() {
 #[tokio::test]
 async fn a_busy_user_waits_or_gets_429_while_a_quiet_one_is_served() {
     let (cluster, closed, mut arrivals) = start(1).await;
-    let (busy, quiet) = (user(cluster.member(0), "busy").await, user(cluster.member(0), "quiet").await);
+    let (busy, quiet) = (cluster.member(0).user("busy", &[]).await, cluster.member(0).user("quiet", &[]).await);
     busy.who_am_i().await.unwrap();
     // A user gets 16 of the 18 request slots. More than 8 requests also show that the connection counts as a user's.
     let mut reads: JoinSet<_> = (0..17).map(|_| get(busy.clone(), "/1.0/read")).collect();

@@ -13,6 +13,7 @@ mod tracked;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_tests::Fixtures;
 use http::{Method, StatusCode};
 use microcluster::axum::extract::Request;
 use microcluster::axum::response::IntoResponse;
@@ -22,7 +23,7 @@ use microcluster::{
     Access, App, Builder, Caller, Endpoint, Error, Json, LazyDatabase, MemberClient, Notification, Once, Resources,
     Response, Result, Server, Shared, State, action, operation,
 };
-use microcluster_client::{self as client, Client, Outcome, ServerTrust, UserRequest};
+use microcluster_client::{self as client, Client, Outcome, UserRequest};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -194,7 +195,7 @@ fn with_header(client: &Client, name: &str, value: &str) -> Client {
 }
 
 fn anonymous(member: &Member) -> Client {
-    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+    let trust = member.trust();
     Client::any([member.address()], &trust).unwrap()
 }
 

@@ -1,13 +1,12 @@
 //! SQL permissions: what they allow, and the ways around them, over REST and through `Caller::database`.
 
+use cluster_tests::{Fixtures, rows};
 use http::Method;
 use microcluster::db::{self, Consistency, Verdict};
 use microcluster::testing::{Cluster, Member};
 use microcluster::{Access, Builder, Caller, Endpoint, Error, Json, Module, Resources, Result, Server, State, action};
-use microcluster_client::{
-    Client, ServerTrust, SqlBatch, SqlPermissions, SqlRequest, SqlStatement, TablePattern, UserRequest,
-};
-use serde_json::{Value, json};
+use microcluster_client::{Client, SqlBatch, SqlPermissions, SqlRequest, SqlStatement, TablePattern};
+use serde_json::json;
 
 /// Every value that the user `shop` must not see contains this.
 const SECRET: &str = "hunter2";
@@ -250,20 +249,13 @@ fn of_shop() -> SqlPermissions {
 }
 
 fn anonymous(member: &Member) -> Client {
-    let trust = ServerTrust::pinned_pem(&std::fs::read_to_string(member.dir().join("cluster.crt")).unwrap());
-    Client::any([member.address()], &trust.unwrap()).unwrap()
+    Client::any([member.address()], &member.trust()).unwrap()
 }
 
 /// A user in a group of the same name, which has `permissions`.
 async fn user(member: &Member, name: &str, permissions: &SqlPermissions) -> Client {
     member.client().grant_sql(name, permissions).await.unwrap();
-    let request = UserRequest::token(name.parse().unwrap()).groups([name.parse().unwrap()]);
-    anonymous(member).bearer(member.client().add_user(&request).await.unwrap())
-}
-
-async fn rows(client: &Client, sql: &str) -> Vec<Vec<Value>> {
-    let results = client.sql(&SqlRequest::new(sql)).await.unwrap();
-    results.into_iter().last().and_then(|result| result.rows).unwrap_or_default()
+    anonymous(member).bearer(member.user_token(name, &[name]).await)
 }
 
 async fn send(client: &Client, way: Way, sql: &str) -> std::result::Result<(), microcluster_client::Error> {

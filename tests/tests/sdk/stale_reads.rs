@@ -1,10 +1,11 @@
 //! A partitioned member may read stale data, so it responds with 503 instead of rejecting a request permanently.
 
+use cluster_tests::Fixtures;
 use futures_util::future::join_all;
 use http::Method;
 use microcluster::testing::{Cluster, eventually};
 use microcluster::{Access, Builder, Caller, Endpoint, Error, Json, Resources, Result, Server, State, action};
-use microcluster_client::{Client, Empty, ServerTrust, UserRequest};
+use microcluster_client::{Client, Empty, ServerTrust};
 use serde_json::Value;
 
 async fn who(caller: Caller) -> Json<String> {
@@ -42,11 +43,11 @@ async fn a_member_that_is_cut_off_rejects_nothing_permanently() {
     let follower = (cluster.leader().await + 1) % 3;
     cluster.partition(&[follower]);
     let other = cluster.member((follower + 1) % 3);
-    let token = other.client().add_user(&UserRequest::token("bob".parse().unwrap())).await.unwrap();
+    let token = other.user_token("bob", &[]).await;
     other.state().database().unwrap().execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
 
     let member = cluster.member(follower);
-    let trust = ServerTrust::pinned_pem(&std::fs::read_to_string(member.dir().join("cluster.crt")).unwrap()).unwrap();
+    let trust = member.trust();
     let anonymous = Client::any([member.address()], &trust).unwrap();
     let bob = anonymous.bearer(token);
     let socket = member.client();
@@ -86,7 +87,7 @@ async fn a_member_that_starts_knows_users_who_came_meanwhile() {
     let away = (cluster.leader().await + 1) % 3;
     cluster.member_mut(away).stop().await;
     let other = cluster.member((away + 1) % 3);
-    let token = other.client().add_user(&UserRequest::token("bob".parse().unwrap())).await.unwrap();
+    let token = other.user_token("bob", &[]).await;
     let trust = std::fs::read_to_string(other.dir().join("cluster.crt")).unwrap();
     let trust = ServerTrust::pinned_pem(&trust).unwrap();
     cluster.member_mut(away).start().await;

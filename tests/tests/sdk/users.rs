@@ -12,6 +12,7 @@ use std::assert_matches;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use cluster_tests::Fixtures;
 use futures_util::{StreamExt, stream};
 use http::Method;
 use http_body_util::BodyExt;
@@ -20,7 +21,7 @@ use microcluster::testing::{Cluster, Member};
 use microcluster::{
     Access, Builder, Caller, ClientAddress, Endpoint, Json, Resources, Response, Server, WebSocketUpgrade, action,
 };
-use microcluster_client::{Client, Message, Name, Secret, ServerTrust, UserRequest};
+use microcluster_client::{Client, Message, Name, Secret};
 
 /// Far longer than the end of a stream takes.
 const ENDED: Duration = Duration::from_secs(20);
@@ -70,15 +71,8 @@ fn product(builder: Builder) -> Builder {
     builder.server("users", Server::core_api().serve_unix().resources(resources))
 }
 
-async fn token(member: &Member, user: &str, group: &str) -> Secret {
-    let request = UserRequest::token(user.parse().unwrap()).groups([group.parse().unwrap()]);
-    member.client().add_user(&request).await.unwrap()
-}
-
 fn client(member: &Member, token: &Secret) -> Client {
-    let certificate = std::fs::read_to_string(member.dir().join("cluster.crt")).unwrap();
-    let trust = ServerTrust::pinned_pem(&certificate).unwrap();
-    Client::any([member.address()], &trust).unwrap().bearer(token.clone())
+    Client::any([member.address()], &member.trust()).unwrap().bearer(token.clone())
 }
 
 async fn ask(client: &Client, path: &str) -> Result<String, Option<u16>> {
@@ -89,8 +83,8 @@ async fn ask(client: &Client, path: &str) -> Result<String, Option<u16>> {
 async fn a_group_of_the_product_may_use_its_actions() {
     let cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
-    let operator = client(two, &token(one, "alice", "operators").await);
-    let admin = client(two, &token(one, "root", "admins").await);
+    let operator = client(two, &one.user_token("alice", &["operators"]).await);
+    let admin = client(two, &one.user_token("root", &["admins"]).await);
     let alice = "alice in [\"operators\"]".to_owned();
     for path in ["/1.0/any-user", "/1.0/operators", "/1.0/operators?target=n1", "/1.0/leader", "/1.0/open"] {
         assert_eq!(ask(&operator, path).await, Ok(alice.clone()), "{path}");
@@ -110,7 +104,7 @@ async fn a_daemon_without_a_cluster_does_not_reject_a_token() {
     cluster.add_uninitialised().await;
     let (member, newcomer) = (cluster.member(0), cluster.member(1));
     newcomer.app().ready(ENDED).await.unwrap();
-    let operator = newcomer.client().bearer(token(member, "alice", "operators").await);
+    let operator = newcomer.client().bearer(member.user_token("alice", &["operators"]).await);
     for path in ["/1.0/any-user", "/1.0/operators", "/core/1.0/whoami"] {
         assert_eq!(ask(&operator, path).await, Err(Some(503)), "{path}");
     }
@@ -125,8 +119,8 @@ async fn a_daemon_without_a_cluster_does_not_reject_a_token() {
 async fn a_connection_outlives_the_token_of_its_first_user() {
     let cluster = Cluster::start(1, product).await;
     let member = cluster.member(0);
-    let first = client(member, &token(member, "first", "operators").await);
-    let second = first.bearer(token(member, "second", "operators").await);
+    let first = client(member, &member.user_token("first", &["operators"]).await);
+    let second = first.bearer(member.user_token("second", &["operators"]).await);
     let connection = ask(&first, "/1.0/address").await.unwrap();
     let watch = first.query_raw(Method::GET, "/1.0/watch", "").await.unwrap();
     member.client().remove_user(&"first".parse().unwrap()).await.unwrap();
@@ -140,7 +134,7 @@ async fn streams_and_websockets_end_with_the_credential() {
     let cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
     let name: Name = "alice".parse().unwrap();
-    let alice = client(two, &token(one, "alice", "operators").await);
+    let alice = client(two, &one.user_token("alice", &["operators"]).await);
     let mut sockets = Vec::new();
     for client in [alice.clone(), alice.on_member(one.name().clone())] {
         let mut socket = client.websocket("/1.0/echo").await.unwrap();

@@ -3,12 +3,13 @@
 use std::assert_matches;
 use std::time::{Duration, Instant};
 
+use cluster_tests::Fixtures;
 use microcluster::axum::extract::ws;
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{
     Access, Builder, Endpoint, Error, Notification, Resources, Response, Server, State, WebSocketUpgrade, action,
 };
-use microcluster_client::{Client, Error as ClientError, Message, ServerTrust};
+use microcluster_client::{Client, Error as ClientError, Message};
 
 /// Sends the name of this member, then echoes each message.
 async fn echo(state: State, Notification(passed_on): Notification, upgrade: WebSocketUpgrade) -> Response {
@@ -156,7 +157,7 @@ async fn a_server_that_moves_closes_its_websockets() {
         Cluster::start(1, move |builder| builder.server("chat", Server::listen(before.to_string()).resources(echo())))
             .await;
     let member = cluster.member(0);
-    let pinned = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+    let pinned = member.trust();
     let client = |address| Client::tls(address, None, &pinned).unwrap();
     let mut socket = client(before).websocket("/1.0/echo").await.unwrap();
     socket.next().await.unwrap().unwrap();

@@ -3,7 +3,7 @@
 use std::fs;
 
 use cluster_tests::{
-    Authority, Daemon, Requests, TestCluster, Unretried, eventually, microctl, self_signed, until_held,
+    Authority, Daemon, Fixtures, Requests, TestCluster, Unretried, eventually, microctl, self_signed, until_held,
 };
 use microcluster_client::{Client, KeyPair, Secret};
 use rcgen::{CertificateParams, DnType};

@@ -1,8 +1,7 @@
 //! A power loss makes a member apply old log entries again, perhaps with another release.
 
 use cluster_tests::machine::Machine;
-use cluster_tests::{Daemon, microctl, until};
-use microcluster_client::{Client, UserRequest};
+use cluster_tests::{Daemon, Fixtures, microctl, until};
 use serde_json::json;
 
 use super::functions::release;
@@ -34,8 +33,8 @@ async fn the_rows_of_a_comparison_are_not_applied_again() {
 #[tokio::test]
 async fn a_valid_token_is_not_rejected_while_its_table_is_created_again() {
     let (mut daemon, machine) = sole_member().await;
-    let token = daemon.client().add_user(&UserRequest::token("alice".parse().unwrap())).await.unwrap();
-    let user = Client::tls(daemon.address(), None, &daemon.trust()).unwrap().bearer(token);
+    let token = daemon.user_token("alice", &[]).await;
+    let user = daemon.anonymous().bearer(token);
     daemon.kill();
     assert!(machine.lose_unsynced_writes(&daemon));
     daemon.spawn();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cluster_tests::{TestCluster, binary};
+use cluster_tests::{Fixtures, TestCluster, binary};
 use http::Method;
 use http_body_util::BodyExt;
 use microcluster_client::Client;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use cluster_tests::{Daemon, TestCluster};
+use cluster_tests::{Daemon, Fixtures, TestCluster};
 use futures_util::future::join_all;
 use http::Method;
 use microcluster_client::{Client, SqlRequest};

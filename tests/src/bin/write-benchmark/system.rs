@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_tests::{Daemon, TestCluster, eventually};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually};
 use microcluster_client::{Secret, SqlPermissions, TablePattern, UserRequest, client_config};
 
 use crate::connection::{Connection, Result};

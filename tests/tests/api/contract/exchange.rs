@@ -3,7 +3,9 @@
 use std::fmt;
 use std::path::Path;
 
-use cluster_tests::{Answer, Caller, Daemon, Payload, Target, TestCluster, address_free, self_signed, untrusted};
+use cluster_tests::{
+    Answer, Caller, Daemon, Fixtures, Payload, Target, TestCluster, address_free, self_signed, untrusted,
+};
 use microcluster_client::{Member, Name};
 use serde_json::{Value, json};
 

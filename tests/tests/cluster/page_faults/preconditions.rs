@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use cluster_tests::machine::{Machine, Setting};
-use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
+use cluster_tests::{Daemon, Fixtures, TestCluster, eventually, microctl, status_says};
 use serde_json::json;
 
 use super::{BALANCE, HEALTHY, NAMES, corrupt, metrics_have, with_rows};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::{Daemon, eventually, untrusted};
+use cluster_tests::{Daemon, Fixtures, eventually, untrusted};
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::{HeaderName, Method};
 use microcluster_client::{

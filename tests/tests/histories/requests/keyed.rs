@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_tests::keyed_orders::EffectJournal;
-use cluster_tests::{DEADLINE, Daemon, Seed, TestCluster, eventually};
+use cluster_tests::{DEADLINE, Daemon, Fixtures, Seed, TestCluster, eventually};
 use http::Method;
 use microcluster_client::{Client, Error};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::{Fault, inject, name, token, victim};
+use super::{Fault, inject, name, victim};
 use crate::histories::clients::{Run, Session};
 use crate::histories::test_bed::{MEMBERS, assert_whole};
 use crate::histories::{assert_none, setting};
@@ -34,7 +34,7 @@ async fn a_keyed_request_takes_effect_once_and_exclusive_ones_never_overlap() {
     let journal = EffectJournal(directory.path().join("journal"));
     let daemon = |index| journal.daemon(name(index).as_str(), env!("CARGO_BIN_EXE_transaction-daemon"));
     let mut cluster = TestCluster::of((0..MEMBERS).map(daemon).collect()).await;
-    let (run, mut seed, buyer) = (Run::begin(), Seed::new(), token(&cluster, "buyer").await);
+    let (run, mut seed, buyer) = (Run::begin(), Seed::new(), cluster.any().user_token("buyer", &[]).await);
     let addresses = cluster.members.iter().map(Daemon::address).cycle();
     let failover = |first| Client::any(addresses.clone().skip(first).take(MEMBERS), &cluster.any().trust()).unwrap();
     let clients: Vec<_> = (0..MEMBERS).map(|first| failover(first).bearer(buyer.clone())).collect();

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cluster_tests::Fixtures;
 use microcluster::client::{Client, Error, SqlRequest};
 use microcluster::testing::Member;
 
-use super::{SCHEMA, Site, V1, V2, sql, until};
+use super::{SCHEMA, Site, V1, V2, until};
 use crate::lifecycle::journal::wait_ready;
 
 /// The client of a member, and whether the test has stopped that member since it last served.
@@ -74,7 +75,7 @@ async fn serving_members_accept_every_write_during_a_rolling_upgrade() {
     stop.store(true, Ordering::Relaxed);
     let acknowledged = writer.await.unwrap();
     let stored: BTreeSet<u64> =
-        sql(&site[1], "SELECT id FROM notes").await.iter().map(|row| row[0].as_u64().unwrap()).collect();
+        site[1].rows("SELECT id FROM notes").await.iter().map(|row| row[0].as_u64().unwrap()).collect();
     assert!(acknowledged.is_subset(&stored), "lost: {:?}", acknowledged.difference(&stored).collect::<Vec<_>>());
-    assert_eq!(sql(&site[1], "SELECT count(*) FROM applied").await, [[1]]);
+    assert_eq!(site[1].rows("SELECT count(*) FROM applied").await, [[1]]);
 }

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use cluster_tests::s3_server::S3Server;
-use cluster_tests::{finished, microctl_command};
+use cluster_tests::{Fixtures, finished, microctl_command};
 use http::Method;
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, eventually};
-use microcluster_client::{Error, Outcome, UserRequest};
+use microcluster_client::{Error, Outcome};
 
 use super::application::{HOSTS, ITEMS, Items, Runs, application, backup, call, host_with_fields};
 use super::{execute, number};
@@ -108,7 +108,7 @@ async fn write_everything(member: &Member, name: &str) -> Written {
     }
     execute(member, "DELETE FROM shop_keys").await;
     execute(member, &format!("INSERT INTO shop_keys VALUES ('{name}')")).await;
-    member.client().add_user(&UserRequest::token(name.parse().unwrap())).await.unwrap();
+    member.user_token(name, &[]).await;
     // More changes than a restored cluster makes by itself.
     let names = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT 50)";
     execute(member, &format!("{names} INSERT INTO items SELECT i FROM n")).await;

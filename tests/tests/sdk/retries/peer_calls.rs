@@ -1,5 +1,6 @@
 //! Which locks and keys a handler's calls to other members share.
 
+use cluster_tests::Fixtures;
 use serde_json::json;
 
 use super::*;
@@ -69,7 +70,7 @@ async fn a_lock_is_shared_only_between_members() {
     // This client has the certificate of a member, and names the lock as a peer call does.
     let read = |file| std::fs::read_to_string(member.dir().join(file)).unwrap();
     let identity = client::Identity::new(read("server.crt"), read("server.key"));
-    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+    let trust = member.trust();
     let peer = Client::any_as([cluster.member(1).address()], &identity, &trust).unwrap();
     let [peer, user] =
         [peer, user(member, "alice").await].map(|it| with_header(&it, "microcluster-lock-group", "keys=7"));

@@ -3,24 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_tests::{Payload, Target, untrusted};
+use cluster_tests::{Fixtures, Payload, Target, untrusted};
 use http::Method;
 use microcluster::db::Consistency;
 use microcluster::testing::Cluster;
 use microcluster::{Access, Endpoint, Json, Resources, Revocation, Server, State, User, WebSocketUpgrade, action};
-use microcluster_client::{Client, Invitation, Message, Secret, ServerTrust, UserRequest};
+use microcluster_client::{Client, Invitation, Message, Secret, UserRequest};
 use tokio::sync::Notify;
 
-use super::{ENDED, ask, client, product, token};
+use super::{ENDED, ask, client, product};
 
 async fn close_code(socket: &mut microcluster_client::WebSocket) -> u16 {
     let last = tokio::time::timeout(ENDED, socket.next()).await.expect("the WebSocket ends");
     let Some(Ok(Message::Close(Some(frame)))) = last else { panic!("no close frame: {last:?}") };
     frame.code.into()
-}
-
-fn trust(cluster: &Cluster) -> ServerTrust {
-    ServerTrust::pinned_pem(&cluster.member(0).state().cluster_certificate().unwrap()).unwrap()
 }
 
 #[tokio::test]
@@ -53,7 +49,7 @@ async fn a_forwarded_write_ends_when_the_application_revokes_its_key() {
 async fn the_renewal_of_a_forwarder_asks_its_users_to_try_again() {
     let cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
-    let alice = client(two, &token(one, "alice", "operators").await).on_member(one.name().clone());
+    let alice = client(two, &one.user_token("alice", &["operators"]).await).on_member(one.name().clone());
     let mut socket = alice.websocket("/1.0/echo").await.unwrap();
     two.client().renew_member_certificate().await.unwrap();
     assert_eq!(close_code(&mut socket).await, 1001);
@@ -62,7 +58,7 @@ async fn the_renewal_of_a_forwarder_asks_its_users_to_try_again() {
 #[tokio::test]
 async fn a_former_member_cannot_replace_the_caller_of_a_request_that_it_forwards() {
     let cluster = Cluster::start(1, product).await;
-    let former = Target::tls(cluster.member(0).address(), Some(&untrusted("former")), &trust(&cluster));
+    let former = Target::tls(cluster.member(0).address(), Some(&untrusted("former")), &cluster.member(0).trust());
     for request in ["GET /1.0/open", "GET /1.0/operators"] {
         let caller = [("microcluster-passed-on", "user alice operators"), ("microcluster-recovery", "0-0-0-0")];
         assert_eq!(former.send_with(request, Payload::none(), &caller).await.status, 503, "{request}");
@@ -75,7 +71,7 @@ async fn a_valid_certificate_does_not_make_a_wrong_token_retryable() {
     let (member, identity) = (cluster.member(0), untrusted("bob"));
     let invitation = member.client().add_user(&UserRequest::invitation("bob".parse().unwrap())).await.unwrap();
     let invitation: Invitation = invitation.expose().parse().unwrap();
-    let bob = Client::tls(member.address(), Some(&identity), &trust(&cluster)).unwrap();
+    let bob = Client::tls(member.address(), Some(&identity), &cluster.member(0).trust()).unwrap();
     bob.accept_invitation(&invitation.secret).await.unwrap();
     assert!(ask(&bob, "/1.0/open").await.unwrap().starts_with("bob"));
     assert!(!ask(&bob.bearer("mcu_0"), "/1.0/open").await.unwrap().starts_with("bob"));
@@ -98,7 +94,8 @@ async fn a_handler_that_meets_the_revocation_first_does_not_close_normally() {
     })
     .await;
     let member = cluster.member(0);
-    let mut socket = client(member, &token(member, "alice", "operators").await).websocket("/1.0/leave").await.unwrap();
+    let mut socket =
+        client(member, &member.user_token("alice", &["operators"]).await).websocket("/1.0/leave").await.unwrap();
     member.client().remove_user(&"alice".parse().unwrap()).await.unwrap();
     assert_eq!(close_code(&mut socket).await, 1008);
 }

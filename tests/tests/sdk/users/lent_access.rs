@@ -1,11 +1,12 @@
 //! A caller gains nothing from its connection, from the name of a role, or from a browser's certificate.
 
+use cluster_tests::Fixtures;
 use http::Method;
 use microcluster::testing::Cluster;
 use microcluster::{Access, Builder, Caller, Endpoint, Json, Resources, Result, Server, State, User, action};
 use microcluster_client::{Client, Secret};
 
-use super::{client, token};
+use super::client;
 
 /// The bearer token `key-ROLE` is an application's key with that role.
 fn application(builder: Builder) -> Builder {
@@ -35,7 +36,7 @@ async fn status(client: &Client, request: &str) -> u16 {
 async fn a_token_decides_on_the_control_socket_and_with_a_members_certificate() {
     let cluster = Cluster::start(2, application).await;
     let member = cluster.member(1);
-    let (guest, admin) = (token(member, "guest", "guests").await, token(member, "root", "admins").await);
+    let (guest, admin) = (member.user_token("guest", &["guests"]).await, member.user_token("root", &["admins"]).await);
     let peer = cluster.member(0).state().connect().unwrap().member("n2").unwrap().client.clone();
     for privileged in [member.client(), peer] {
         for (token, for_admins) in [

@@ -1,13 +1,12 @@
 //! A machine that changes its cluster without a restart forgets the roles of the first one.
 
+use cluster_tests::Fixtures;
 use http::{Method, Request};
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, address_free, eventually};
 use microcluster_apiserver::ApiServer;
 use microcluster_client::{Client, Secret};
 use serde_json::{Value, json};
-
-use super::token;
 
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -47,11 +46,11 @@ async fn the_api_server_decides_by_the_roles_of_its_present_cluster() {
 
 /// Binds the user `ci` to a role. Returns an admin's client, and that user's token.
 async fn set_up(member: &Member, role: &str) -> (Client, Secret) {
-    let admin = client(member, &token(member, "root", "admins").await);
+    let admin = client(member, &member.user_token("root", &["admins"]).await);
     let role = json!({"kind": "ClusterRole", "name": role});
     let binding = json!({"metadata": {"name": "ci"}, "roleRef": role, "subjects": [{"kind": "User", "name": "ci"}]});
     assert_eq!(send(&admin, Method::POST, BINDINGS, &binding).await, 201);
-    (admin, token(member, "ci", "tenants").await)
+    (admin, member.user_token("ci", &["tenants"]).await)
 }
 
 fn client(member: &Member, token: &Secret) -> Client {

@@ -1,13 +1,12 @@
 //! A member that has missed a rotation of the signing key cannot judge the tokens of the new key.
 
+use cluster_tests::Fixtures;
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use microcluster::testing::{Cluster, Member, address_free, eventually};
 use microcluster_apiserver::ApiServer;
 use microcluster_client::{Client, Secret};
 use serde_json::Value;
-
-use super::token;
 
 const TOKENS: &str = "/api/v1/namespaces/default/serviceaccounts/default/token";
 
@@ -18,7 +17,7 @@ async fn a_lagging_member_does_not_reject_a_token_of_the_next_signing_key() {
     let leader = cluster.leader().await;
     let lagging = (leader + 1) % 3;
     let admin = cluster.member(leader).server_client("apiserver");
-    let admin = admin.bearer(token(cluster.member(leader), "root", "admins").await);
+    let admin = admin.bearer(cluster.member(leader).user_token("root", &["admins"]).await);
     let old = account_token(&admin).await;
     wait_for_status(cluster.member(lagging), &old, 200).await;
 

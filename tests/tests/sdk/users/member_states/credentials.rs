@@ -1,6 +1,6 @@
 //! Each kind of credential, and the clients that present it.
 
-use cluster_tests::untrusted;
+use cluster_tests::{Fixtures, untrusted};
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::{HeaderName, Method};
 use microcluster::testing::Member;
@@ -46,7 +46,7 @@ pub struct Listener {
 impl Listener {
     /// The cluster address of a member.
     pub fn of(member: &Member) -> Listener {
-        let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+        let trust = member.trust();
         Listener { address: member.state().address().unwrap(), trust }
     }
 }
