@@ -25,8 +25,8 @@ provide() {
     command -v "$program" > /dev/null || { echo "$program is missing: install the package $package" >&2 && false; }
 }
 
-# from_conda_forge PROGRAM PACKAGE=VERSION: installs the package into the target directory, and prints the directory
-# that contains the program.
+# from_conda_forge PROGRAM PACKAGE=VERSION [PACKAGE...]: installs the packages into the target directory, and prints
+# the directory that contains the program.
 from_conda_forge() {
     local root
     root=$(realpath -m "${CARGO_TARGET_DIR:-target}/${2/=/-}")
@@ -34,7 +34,7 @@ from_conda_forge() {
         command -v micromamba > /dev/null || { echo "$2 is missing: install it, or micromamba" >&2 && return 1; }
         rm -rf "$root"
         timeout 600 micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge \
-            "$2" >&2 || return
+            "${@:2}" >&2 || return
     fi
     echo "$root/bin"
 }
