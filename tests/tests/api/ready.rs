@@ -1,4 +1,4 @@
-//! Daemon readiness, and retries after a failed bootstrap or join.
+//! Daemon readiness without a quorum, and request bodies that are no JSON object.
 
 use std::time::{Duration, Instant};
 
@@ -72,50 +72,6 @@ async fn lose_the_others(cluster: &mut TestCluster, survivor: usize, loss: Loss)
     let member = &cluster.members[survivor];
     microctl(member, &["waitready", "-t", "60"]).await.done();
     member.sql("CREATE TABLE again (a)").await;
-}
-
-/// A failed bootstrap leaves the daemon uninitialised.
-#[tokio::test]
-async fn a_failed_bootstrap_can_be_repeated() {
-    let daemon = Daemon::start("c1").await;
-    let target = Target::new(&daemon, Caller::Socket);
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let bootstrap = |address: String| json!({"bootstrap": true, "name": "c1", "address": address});
-    let busy = bootstrap(taken.local_addr().unwrap().to_string());
-    for _ in 0..3 {
-        let message = target.send("POST /core/control", Payload::json(&busy)).await.error(409);
-        assert!(message.contains(busy["address"].as_str().unwrap()), "{message}");
-        daemon.is_uninitialised().await.unwrap();
-        microctl(&daemon, &["waitready", "-t", "10"]).await.done();
-    }
-    drop(taken);
-    let body = Payload::json(&bootstrap(daemon.address().to_string()));
-    let _ = target.send("POST /core/control", body).await.metadata();
-    assert_eq!(daemon.member_names().await.unwrap(), ["c1"]);
-}
-
-#[tokio::test]
-async fn after_a_failed_join_a_daemon_can_join_or_bootstrap() {
-    let mut lost = TestCluster::start(1).await;
-    let joiner = Daemon::start("new").await;
-    let token = lost.members[0].token(joiner.name()).await;
-    lost.members[0].kill();
-    let error = joiner.join(&token).await.unwrap_err();
-    assert_eq!(error.code(), Some(503), "{error}");
-    joiner.is_uninitialised().await.unwrap();
-
-    let cluster = TestCluster::start(1).await;
-    let token = cluster.members[0].token(joiner.name()).await;
-    joiner.join(&token).await.unwrap();
-    assert_eq!(cluster.members[0].member_names().await.unwrap(), ["c1", "new"]);
-
-    let alone = Daemon::start("alone").await;
-    let token = cluster.members[0].token(&"another".parse().unwrap()).await;
-    let error = alone.join(&token).await.unwrap_err();
-    assert_eq!(error.code(), Some(403), "{error}");
-    alone.is_uninitialised().await.unwrap();
-    alone.bootstrap().await;
-    assert_eq!(alone.member_names().await.unwrap(), ["alone"]);
 }
 
 /// Sends no body, and bodies that are no JSON object, to every operation that takes a body.

@@ -18,6 +18,7 @@ async fn a_failed_bootstrap_leaves_nothing_and_can_be_retried() {
     assert_eq!(error.code(), Some(409), "{error}");
     assert!(error.to_string().contains(&daemon.address().to_string()), "{error}");
     daemon.is_uninitialised().await.unwrap();
+    daemon.client().wait_ready(Duration::from_secs(10)).await.unwrap();
     drop(taken);
     daemon.bootstrap().await;
     assert_eq!(daemon.member_names().await.unwrap(), ["c1"]);
