@@ -254,15 +254,17 @@ impl CoreShared {
                 // A diverged member rejects reads, so the hook would fail and stop the daemon before its rebuild.
                 () = shared.state.wait_for(Need::Member(Replica::Readable)) => {}
             }
-            match shared.hooks.run(&shared.state, None, Event::OnStart).await {
-                Ok(()) => shared.state.set_started(),
-                Err(HookError::Stopped { .. }) => {}
-                Err(e) => {
-                    let fatal = Fatal::new("the application's hook on_start failed").caused_by(e);
-                    shared.state.report(Order::Fail(fatal)).await;
-                }
-            }
+            shared.on_start("the application's hook on_start failed").await;
         });
+    }
+
+    /// If the hook fails, the daemon exits with this message.
+    async fn on_start(&self, failure: &'static str) {
+        match self.hooks.run(&self.state, None, Event::OnStart).await {
+            Ok(()) => self.state.set_started(),
+            Err(HookError::Stopped { .. }) => {}
+            Err(e) => self.state.report(Order::Fail(Fatal::new(failure).caused_by(e))).await,
+        }
     }
 
     /// Starts a task that a panic would leave half done. The daemon then exits, and its next start recovers as from a

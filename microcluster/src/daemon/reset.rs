@@ -6,8 +6,7 @@ use super::CoreShared;
 use super::turn::{Halt, Outcome, Turn};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
-use crate::membership::hooks::calls::HookError;
-use crate::state::{InitError, Lifecycle, Need, Order};
+use crate::state::{InitError, Lifecycle, Need};
 use crate::tasks::blocking;
 
 impl CoreShared {
@@ -55,12 +54,7 @@ impl CoreShared {
     /// Runs `on_start` again after a reset.
     async fn restart_hooks(self: Arc<Self>) {
         self.state.leaves(Lifecycle::Resetting).await;
-        if let Err(e) = self.hooks.run(&self.state, None, Event::OnStart).await
-            && !matches!(e, HookError::Stopped { .. })
-        {
-            let fatal = Fatal::new("the application's hook on_start failed after the removal").caused_by(e);
-            self.state.report(Order::Fail(fatal)).await;
-        }
+        self.on_start("the application's hook on_start failed after the removal").await;
     }
 
     /// Records the pending reset of a member that was removed before its rebuild could finish.
