@@ -216,7 +216,7 @@ fn defaults_and_errors_have_a_limit() {
     .unwrap();
     let with = |count: usize| json!({"spec": {"notes": vec![json!({}); count]}});
     assert!(schema.complete(&mut with(100), Nulls::Drop) && !schema.complete(&mut with(1_000_000), Nulls::Drop));
-    // Each of these once was compared with each of the others.
+    // Comparing each of these items with each of the choices would take 500 million steps.
     assert_eq!(schema.validate(&json!({"spec": {"choices": vec!["e4999"; 100_000]}}), None), []);
     let errors = schema.validate(&json!({"spec": {"choices": vec!["other"; 100_000]}}), None);
     assert!(errors.len() == 100 && errors[0].message.ends_with("and 4980 more"), "{}", errors[0].message);
