@@ -19,7 +19,7 @@ const RELOAD: &str = "cat hosts.conf >> loaded";
 fn the_handbook_shows_these_recipes() {
     for (page, recipe) in [
         (include_str!("../../../doc/jobs.md"), include_str!("job_recipes/reload.rs")),
-        (include_str!("../../../doc/patterns.md"), "(../tests/tests/sdk/job_recipes/rolling_restart.rs)"),
+        (include_str!("../../../doc/patterns.md"), "#include ../tests/tests/sdk/job_recipes/rolling_restart.rs"),
     ] {
         assert!(page.contains(recipe), "the handbook lacks:\n{recipe}");
     }

@@ -1,4 +1,4 @@
-//! Runs the code that `doc/patterns.md` links under crashes and pauses, and checks that it writes nothing while idle.
+//! Runs the code that `doc/patterns.md` shows under crashes and pauses, and checks that it writes nothing while idle.
 
 mod cache;
 mod child_process;
@@ -32,10 +32,11 @@ use work_queue::Task;
 const IDLE_TIME: Duration = Duration::from_millis(1500);
 
 #[test]
-fn the_handbook_links_these_patterns() {
+fn the_handbook_shows_these_patterns() {
     let page = include_str!("../../../doc/patterns.md");
     for name in ["cache", "divided_work", "member_rows", "outbox", "retention", "service", "work_queue", "worker"] {
-        assert!(page.contains(&format!("(../tests/tests/sdk/patterns/{name}.rs)")), "doc/patterns.md lacks {name}");
+        let listing = format!("#include ../tests/tests/sdk/patterns/{name}.rs");
+        assert!(page.contains(&listing), "doc/patterns.md lacks {name}");
     }
 }
 
