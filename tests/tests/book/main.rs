@@ -33,6 +33,12 @@ fn the_book_builds_with_every_page_and_diagram() {
             let source = image.split_once("src=\"").unwrap().1.split_once('"').unwrap().0;
             assert!(built.path().join(source).is_file(), "{page}: the image {source} is not part of the book");
         }
+        assert!(!html.contains("{{#include"), "{page} includes a file that does not exist");
+        for link in html.split("<a href=\"").skip(1) {
+            let target = link.split(['"', '#']).next().unwrap();
+            let is_inside = !target.contains("..") && built.path().join(target).exists();
+            assert!(is_inside || target.contains("://"), "{page}: the link to {target} leaves the built book");
+        }
     }
 }
 
