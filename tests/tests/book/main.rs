@@ -2,6 +2,7 @@
 //! doctests in `tests/src/handbook.rs`.
 
 mod metrics;
+mod size;
 mod state_files;
 mod transcripts;
 mod tutorial;
