@@ -1,23 +1,19 @@
 //! The application's configuration of a daemon, as collected by the builder, and its validation.
 
+mod credentials;
 mod merge;
 
-use std::path::PathBuf;
-#[cfg(feature = "s3")]
-use std::sync::Arc;
-
 use crate::components::OptionalComponents;
-use crate::config::{BackupSchedule, Settings};
-use crate::db::{ModuleSchemas, SchemaUpdate};
+use crate::config::Settings;
+use crate::db::ModuleSchemas;
 use crate::module::Module;
-use crate::modules::backup::{AccessQuery, CredentialTable};
-#[cfg(feature = "s3")]
-use crate::modules::backup::{BackupBucket, Shipping};
-use crate::modules::feeds::Feeds;
-use crate::modules::jobs;
-use crate::modules::oidc::Issuers;
 use crate::routes;
 use crate::state::DaemonSlot;
+
+pub(crate) use credentials::{AccessQuery, CredentialTable, Credentials};
+
+/// Creates the built-in modules from the merged declarations. The error says what the application must change.
+type BuiltIn = fn(&mut Application) -> Result<Vec<Module>, String>;
 
 /// What an application has set with the builder.
 #[derive(Clone, Debug)]
@@ -25,22 +21,16 @@ pub(crate) struct Application {
     pub settings: Settings,
     /// The application's own schema, servers, jobs and so on. [`Application::validate`] merges the modules into it.
     pub root: Module,
-    /// Creates the built-in modules. Each daemon needs its own, because they have state and a builder can be cloned.
-    built_in: fn() -> Vec<Module>,
+    /// Each daemon needs its own modules, because they have state and a builder can be cloned.
+    built_in: BuiltIn,
     /// The application's modules, until they are merged.
     pub modules: Vec<Module>,
     /// The names of modules that the application no longer uses.
     pub dropped_modules: Vec<String>,
     /// The schema migrations of the merged modules.
     pub module_schemas: ModuleSchemas,
-    /// The credential tables of the merged modules.
-    pub credential_tables: Vec<CredentialTable>,
-    /// The access queries of the merged modules.
-    pub access_queries: Vec<AccessQuery>,
+    pub credentials: Credentials,
     pub optional: OptionalComponents,
-    /// The backups to S3. [`Application::validate`] turns them into a component.
-    #[cfg(feature = "s3")]
-    pub bucket: Option<(BackupBucket, BackupSchedule)>,
     /// Passes the daemon to the database handles that were made before its start.
     pub slot: DaemonSlot,
     /// How often `Builder::api_extensions` was called.
@@ -48,7 +38,7 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    pub fn new(settings: Settings, built_in: fn() -> Vec<Module>) -> Self {
+    pub fn new(settings: Settings, built_in: BuiltIn) -> Self {
         Application {
             settings,
             root: Module::new("").core_routes(routes::of_core),
@@ -56,11 +46,8 @@ impl Application {
             modules: Vec::new(),
             dropped_modules: Vec::new(),
             module_schemas: ModuleSchemas::default(),
-            credential_tables: Vec::new(),
-            access_queries: Vec::new(),
+            credentials: Credentials::default(),
             optional: OptionalComponents::default(),
-            #[cfg(feature = "s3")]
-            bucket: None,
             slot: DaemonSlot::default(),
             api_extension_lists: 0,
         }
@@ -69,40 +56,21 @@ impl Application {
     /// Merges the modules, and checks what they declare. The error says what the application must change.
     pub fn validate(&mut self) -> Result<(), String> {
         self.check_lists()?;
-        self.add_built_in();
         self.merge_modules().map_err(|e| e.to_string())?;
-        self.add_backups();
+        self.add_built_in()?;
         self.add_server_origins();
-        let Application { settings, root, .. } = self;
-        settings.schema_external_version = root.schema.len() as u64;
-        root.pem_files.extend(std::env::var_os("AWS_CA_BUNDLE").filter(|_| settings.ships_log).map(PathBuf::from));
-        jobs::check(&root.jobs).map_err(|e| e.to_string())?;
-        // In the order in which a new cluster applies them.
-        let migrations: Vec<SchemaUpdate> =
-            root.schema.iter().chain(self.module_schemas.values().flatten()).cloned().collect();
-        Feeds::check(&root.feeds, &migrations).map_err(|e| e.to_string())
+        self.settings.schema_external_version = self.root.schema.len() as u64;
+        Ok(())
     }
 
-    pub fn add_built_in(&mut self) {
-        for module in (self.built_in)() {
-            self.root.system.append(module.system);
-        }
+    pub fn add_built_in(&mut self) -> Result<(), String> {
+        let modules = (self.built_in)(self)?;
+        modules.into_iter().try_for_each(|module| self.add_module(module)).map_err(|e| e.to_string())
     }
 
-    /// The mistakes in the file of the issuers, which count as rejected settings.
-    pub fn issuer_mistakes(&self) -> Vec<String> {
-        self.root.values.find::<Issuers>().map(|issuers| issuers.mistakes.clone()).unwrap_or_default()
-    }
-
-    /// Judges only the final values, because an operator's flag may have corrected the application's.
-    fn add_backups(&mut self) {
-        self.settings.rejected.extend(self.settings.backups.as_ref().and_then(BackupSchedule::rejection));
-        #[cfg(feature = "s3")]
-        if let Some((bucket, schedule)) = self.bucket.take() {
-            self.settings.rejected.extend(bucket.missing_choice().into_iter().chain(schedule.rejection()));
-            self.settings.ships_log = true;
-            self.optional.shipping = Some(Arc::new(Shipping::new(bucket, schedule)));
-        }
+    /// What the application and its modules have added with [`Module::declare`].
+    pub fn declared<T: Clone + Send + Sync + 'static>(&self) -> Vec<T> {
+        self.root.values.parts::<T>().into_iter().map(|(_, part)| T::clone(&part)).collect()
     }
 
     fn add_server_origins(&mut self) {

@@ -26,7 +26,7 @@ use crate::hooks::Hooks;
 use crate::module::Module;
 use crate::modules;
 #[cfg(feature = "s3")]
-use crate::modules::backup::BackupBucket;
+use crate::modules::backup::{BackupBucket, BucketSetting};
 use crate::modules::feeds::History;
 
 /// The entry point for running a cluster member. Start with [`Daemon::builder`].
@@ -189,9 +189,8 @@ impl Builder {
     /// to a prefix that is already unencrypted.
     #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
-    pub fn backups_to(mut self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
-        self.application.bucket = Some((bucket, schedule));
-        self
+    pub fn backups_to(self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
+        self.shared(std::sync::Arc::new(BucketSetting { bucket, schedule }))
     }
 
     /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].

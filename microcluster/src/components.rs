@@ -1,5 +1,5 @@
 //! The components that live as long as the daemon, which `State::components` hands out. Those that live as long as a
-//! membership are fields of `Node`.
+//! membership are fields of `Node`. Neither names a built-in module: each of those owns its state.
 //!
 //! This is the only module that names types of higher layers. It only constructs them, and `tests/product/layers.rs`
 //! checks that no module reads a field of a layer above its own.
@@ -15,28 +15,23 @@ use crate::api::listener::Proxies;
 use crate::api::{Authenticator, Description, ForwardedClients, OtherListeners, Route};
 use crate::application::Application;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
-use crate::module::{CoreMetrics, CoreRoutes};
-use crate::modules::backup::{Backups, Credentials, FileVersion, Import, Restores, Shipping};
-use crate::modules::feeds::{Feed, Histories};
-use crate::modules::jobs::presence::RecentHeartbeats;
-use crate::modules::jobs::{Job, JobProgress, MemberJobs};
-use crate::modules::oidc::Issuers;
+use crate::module::SystemParts;
 use crate::readiness::Health;
 use crate::repair::pending_rebuild::PendingRebuild;
 use crate::retries::{Executions, KeyedRoutes, RunningHandlers};
-use crate::state::{Measurements, SharedValues, State};
+use crate::state::{Measurements, SharedValues, State, StopStep};
 use crate::supervisor::Supervisor;
 use crate::support::metrics::Metrics;
 use crate::support::runtimes::Runtimes;
-use crate::users::ModuleTables;
+use crate::users::{ModuleTables, TokenVerifier};
 
 pub(crate) struct Components {
     /// Runs the background tasks, and knows which of them are failing.
     pub supervisor: Supervisor,
     /// The Tokio runtimes, which keep Raft and the health checks apart from the application's handlers.
     pub runtimes: Runtimes,
-    core_routes: Vec<CoreRoutes>,
-    core_metrics: Vec<CoreMetrics>,
+    /// What the core and the built-in modules have registered.
+    pub system: SystemParts,
 
     /// The application's schema migrations, oldest first.
     pub schema: Vec<SchemaUpdate>,
@@ -45,15 +40,9 @@ pub(crate) struct Components {
     pub credential_tables: Vec<String>,
     /// The counters whose values must not be reissued after a restore or a recovery.
     pub counters: Vec<Counter>,
-    /// The feeds, by name.
-    pub feeds: Vec<(String, Feed)>,
-    /// The histories of tables that the application and its modules write themselves.
-    pub histories: Histories,
 
     /// The load balancers whose PROXY protocol headers are trusted.
     pub proxies: Arc<Proxies>,
-    /// The OpenID Connect issuers whose tokens are accepted.
-    pub issuers: Option<Arc<Issuers>>,
     /// The patterns of the tables that belong to modules.
     pub module_tables: ModuleTables,
     /// The OpenAPI document, which is built when the first client asks for it.
@@ -69,19 +58,6 @@ pub(crate) struct Components {
     /// Tells a caller on the control socket which listener serves a route that the socket lacks.
     pub other_listeners: OtherListeners,
 
-    /// The jobs that one member runs at a time.
-    pub runner_jobs: Vec<Job>,
-    /// Those of them that are running on this member.
-    pub job_progress: Arc<JobProgress>,
-    /// The member jobs, member tasks and caches, which run on every member.
-    pub member_jobs: MemberJobs,
-    /// The latest heartbeats of the presence groups.
-    pub heartbeats: Arc<RecentHeartbeats>,
-
-    /// The state of this member's scheduled backups.
-    pub backups: Backups,
-    /// The shared state of the restores on this member.
-    pub restores: Arc<Restores>,
     /// Why this member waits to be rebuilt, and how often it has been rebuilt.
     pub pending_rebuild: PendingRebuild,
 
@@ -91,7 +67,7 @@ pub(crate) struct Components {
     pub measurements: Measurements,
 
     pub optional: OptionalComponents,
-    /// The values of the application and its modules, which find them by type.
+    /// The values of the application and all modules, which find them by type.
     pub application_values: SharedValues,
 }
 
@@ -101,11 +77,6 @@ pub(crate) struct OptionalComponents {
     pub authenticator: Option<Arc<Authenticator>>,
     /// Whether the application means its authenticator to grant built-in groups.
     pub grants_built_in_groups: bool,
-    pub shipping: Option<Arc<Shipping>>,
-    /// The file that a bootstrap imports.
-    pub import: Option<Import>,
-    /// Finds the schema version of a restored file.
-    pub file_version: Option<FileVersion>,
     pub log_levels: Option<LogLevels>,
     pub cpu_profiler: Option<Arc<CpuProfiler>>,
 }
@@ -127,39 +98,24 @@ impl Components {
         health: Health,
     ) -> Components {
         let Application { settings, root, module_schemas, .. } = application;
-        let tables = application.credential_tables.clone();
-        let credential_tables: Vec<String> = tables.iter().map(|table| table.name.clone()).collect();
-        let credentials = Credentials { tables, access_queries: application.access_queries.clone() };
-        let (member_jobs, runner_jobs) = MemberJobs::split_off(root.jobs.clone());
-        let presence_groups = runner_jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
+        let credential_tables: Vec<_> = application.credentials.tables.iter().map(|table| table.name.clone()).collect();
         let additional_routes = servers.additional.iter().map(|server| (&server.name, &server.routes[..]));
         Components {
             supervisor,
             runtimes,
-            core_routes: root.system.routes.clone(),
-            core_metrics: root.system.metrics.clone(),
+            system: root.system.clone(),
             schema: root.schema.clone(),
             module_schemas: module_schemas.clone(),
             module_tables: ModuleTables::new(settings.modules.keys(), module_schemas, &credential_tables),
             credential_tables,
             counters: root.counters.clone(),
-            feeds: root.feeds.clone(),
-            histories: root.histories.clone(),
             proxies,
-            // The type is public, so applications and modules can also set and read it as a shared value.
-            issuers: root.values.find(),
             openapi: Description::new(&servers.core),
             keyed_routes: KeyedRoutes::new(&servers.core),
             running_handlers: RunningHandlers::default(),
             executions: Executions::default(),
             forwarded_clients: ForwardedClients::default(),
             other_listeners: OtherListeners::new(&servers.core, additional_routes),
-            job_progress: Arc::new(JobProgress::new(&runner_jobs)),
-            heartbeats: Arc::new(RecentHeartbeats::new(presence_groups)),
-            runner_jobs,
-            member_jobs,
-            backups: Backups::default(),
-            restores: Arc::new(Restores::new(root.counters.clone(), credentials)),
             pending_rebuild: PendingRebuild::default(),
             health: Arc::new(health),
             measurements: Measurements(root.measurements.clone()),
@@ -170,12 +126,24 @@ impl Components {
 
     /// All routes of the Core API.
     pub fn route_table(&self) -> Vec<Route> {
-        self.core_routes.iter().flat_map(|routes| routes()).collect()
+        self.system.routes.iter().flat_map(|routes| routes()).collect()
     }
 
     /// Adds the metrics of the built-in modules.
     pub fn measure_modules(&self, state: &State, into: &Metrics) {
-        self.core_metrics.iter().for_each(|measure| measure(state, into));
+        self.system.metrics.iter().for_each(|measure| measure(state, into));
+    }
+
+    /// Waits until the built-in modules are ready for this step.
+    pub async fn before(&self, step: StopStep) {
+        for work in &self.system.before_stop {
+            work(step.clone()).await;
+        }
+    }
+
+    /// `None` if this daemon trusts no issuer of tokens.
+    pub fn token_verifier(&self) -> Option<&dyn TokenVerifier> {
+        self.system.token_verifier.as_deref()
     }
 
     /// The components of a daemon without an application, on the current runtime.
@@ -183,7 +151,7 @@ impl Components {
     #[allow(clippy::expect_used)]
     pub fn for_test() -> Components {
         let mut application = Application::new(crate::config::Settings::default(), crate::modules::built_in);
-        application.add_built_in();
+        application.add_built_in().expect("an empty application is valid");
         let servers = crate::api::extension::check(&[], None).expect("no servers are valid");
         let (supervisor, runtimes) = (Supervisor::default(), Runtimes::current());
         Components::new(&application, &servers, supervisor, runtimes, Arc::default(), Health::default())

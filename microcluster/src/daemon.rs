@@ -49,7 +49,6 @@ use crate::error::Fatal;
 use crate::hooks::{Event, Runner};
 use crate::membership::hooks::calls::HookError;
 use crate::membership::upgrade::Replica;
-use crate::module::SystemParts;
 use crate::state::{Need, Order, State};
 use crate::support::logging::tell_without_log;
 use crate::support::runtimes::ReservedThreads;
@@ -227,8 +226,6 @@ pub(crate) struct CoreShared {
     /// The application's routes in addition to the Core API.
     routes: Vec<Route>,
     hooks: Runner,
-    /// Has the tasks of the built-in modules.
-    system: SystemParts,
     /// Asks for a reload of the certificates.
     reload: Arc<Notify>,
 }

@@ -1,6 +1,5 @@
 //! Modules: named bundles of tables, servers, feeds, jobs, hooks and shared values, typically provided by a library.
 
-mod jobs;
 mod system;
 
 use std::future::Future;
@@ -13,8 +12,6 @@ use crate::api::extension::Server;
 use crate::db::{Counter, Internal, SchemaUpdate};
 use crate::error::Result;
 use crate::hooks::{ApplicationHooks, Hooks};
-use crate::modules::feeds::{Feed, Histories, History};
-use crate::modules::jobs::Job;
 use crate::readiness::Check;
 use crate::state::{Measurement, SharedValues, State};
 use crate::support::metrics::Metrics;
@@ -22,7 +19,7 @@ use crate::users::removal::UserCleanup;
 
 #[cfg(test)]
 pub(crate) use system::SystemTask;
-pub(crate) use system::{CoreMetrics, CoreRoutes, NodeContext, SystemParts};
+pub(crate) use system::{NodeContext, SystemParts};
 
 /// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with
 /// [`Builder::module`](crate::Builder::module).
@@ -72,10 +69,7 @@ pub struct Module {
     pub(crate) access_queries: Vec<(String, bool)>,
     pub(crate) rejected_settings: Vec<String>,
     pub(crate) servers: Vec<(String, Server)>,
-    pub(crate) feeds: Vec<(String, Feed)>,
-    pub(crate) histories: Histories,
     pub(crate) hooks: ApplicationHooks,
-    pub(crate) jobs: Vec<Job>,
     pub(crate) values: SharedValues,
     pub(crate) checks: Vec<Check>,
     pub(crate) pem_files: Vec<PathBuf>,
@@ -97,10 +91,7 @@ impl Module {
             access_queries: Vec::new(),
             rejected_settings: Vec::new(),
             servers: Vec::new(),
-            feeds: Vec::new(),
-            histories: Histories::default(),
             hooks: ApplicationHooks::default(),
-            jobs: Vec::new(),
             values: SharedValues::default(),
             checks: Vec::new(),
             pem_files: Vec::new(),
@@ -202,8 +193,7 @@ impl Module {
         F: Fn(State, Name) -> R + Send + Sync + 'static,
         R: Future<Output = Result<Vec<String>>> + Send + 'static,
     {
-        let cleanup = UserCleanup(Box::new(move |state, user| Box::pin(withdraw(state, user))));
-        self.part(Arc::new(cleanup)).take_parts::<UserCleanup>(|_| Ok(()))
+        self.declare(UserCleanup(Box::new(move |state, user| Box::pin(withdraw(state, user)))))
     }
 
     /// Rejects a setting without causing an outage. See `Settings::rejected`.
@@ -223,19 +213,6 @@ impl Module {
     #[doc(hidden)]
     pub fn pem_files(mut self, paths: impl IntoIterator<Item = PathBuf>) -> Module {
         self.pem_files.extend(paths);
-        self
-    }
-
-    /// Adds a change feed, like [`Builder::feed`](crate::Builder::feed). Feed names must be unique within a daemon.
-    pub fn feed(mut self, name: impl Into<String>, feed: impl Into<Feed>) -> Module {
-        self.feeds.push((name.into(), feed.into()));
-        self
-    }
-
-    /// Runs a history of the module's own table, like [`Builder::history`](crate::Builder::history).
-    pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Module {
-        self.histories.add(history);
-        self.counters.push(history.counter());
         self
     }
 
@@ -290,6 +267,11 @@ impl Module {
     ) -> Module {
         self.values.take_parts(check);
         self
+    }
+
+    /// Adds a part that the SDK itself collects.
+    pub(crate) fn declare<T: Send + Sync + 'static>(self, value: T) -> Module {
+        self.part(Arc::new(value)).take_parts::<T>(|_| Ok(()))
     }
 
     /// Adds a readiness check to `/readyz`, like [`Builder::check`](crate::Builder::check). Prefix its name with the

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::certificates::Certificates;
 use crate::certificates::tls::{CertificateCell, TicketKey};
 use crate::config::{MemberConfig, RoleFlags};
-use crate::db::{Condition, Counter, Database, Fact, Level, ModuleSchemas, SchemaUpdate};
+use crate::db::{Condition, Database, Fact};
 use crate::membership::changes::{Announcer, MembershipChanges};
 use crate::membership::graceful_stop::GracefulStop;
 use crate::membership::health_probe::HealthProbe;
@@ -29,8 +29,6 @@ use crate::membership::observation::liveness::Liveness;
 use crate::membership::observation::trust::TrustRefresher;
 use crate::membership::settings::SettingsStore;
 use crate::membership::upgrade::{Replica, UpgradeParts, Upgrades};
-use crate::modules::feeds::events::Events;
-use crate::modules::feeds::{Feed, Feeds};
 use crate::repair::permits::RebuildPermits;
 use crate::repair::source_check::SourceCheck;
 use crate::tasks::Tasks;
@@ -46,14 +44,12 @@ pub(crate) struct Node {
     /// Says which kinds of the application's background work may run.
     pub phase: NodePhase,
     pub config: Arc<CurrentConfig>,
-    pub feeds: Arc<Feeds>,
     pub liveness: Arc<Liveness>,
     pub health_probe: HealthProbe,
     pub source_check: Arc<SourceCheck>,
     pub rebuild_permits: RebuildPermits,
     pub hooks: Arc<HookCalls>,
     pub known_members: KnownMembers,
-    pub events: Arc<Events>,
     pub trust_refresher: Arc<TrustRefresher>,
     pub settings: Arc<SettingsStore>,
     pub membership: Arc<MembershipChanges>,
@@ -69,26 +65,20 @@ pub(crate) struct Node {
 }
 
 /// What a `Node` is made of.
-pub(crate) struct NodeParts<'a> {
+pub(crate) struct NodeParts {
     pub local: Arc<LocalMember>,
     pub config: MemberConfig,
-    /// The lowest level of a cluster in which this member serves.
-    pub serves_since: Level,
     pub role_flags: RoleFlags,
     pub pending_timeout: Duration,
-    pub external_schema: Vec<SchemaUpdate>,
-    pub feeds: &'a [(String, Feed)],
-    pub module_schemas: ModuleSchemas,
-    pub app_db: Database,
+    pub application: UpgradeParts,
     pub server_certificate: CertificateCell,
     pub hooks: Arc<dyn NodeHooks>,
 }
 
 impl Node {
-    pub fn new(parts: NodeParts<'_>) -> Node {
+    pub fn new(parts: NodeParts) -> Node {
         let local = parts.local.clone();
-        let feeds = Arc::new(Feeds::new(parts.feeds));
-        feeds.protect(&parts.app_db);
+        let app_db = parts.application.app_db.clone();
         let config = Arc::new(CurrentConfig::new(local.dir.clone(), parts.config.clone(), local.listens_on));
         let liveness = Arc::new(Liveness::new(local.clone()));
         let tokens = Arc::new(JoinTokens::new(local.clone()));
@@ -104,19 +94,12 @@ impl Node {
             parts.pending_timeout,
         ));
         let announcer = Arc::new(Announcer::new(local.clone(), config.clone(), membership.clone()));
-        let application = UpgradeParts {
-            app_db: parts.app_db.clone(),
-            feeds: feeds.clone(),
-            serves_since: parts.serves_since,
-            external_schema: parts.external_schema,
-            module_schemas: parts.module_schemas,
-        };
         let upgrades = Arc::new(Upgrades::new(
             local.clone(),
             liveness.clone(),
             membership.clone(),
             announcer.clone(),
-            application,
+            parts.application,
         ));
         let certificates =
             Arc::new(Certificates::new(local.clone(), trust_refresher.clone(), parts.server_certificate));
@@ -126,15 +109,13 @@ impl Node {
         Node {
             rebuild_permits: RebuildPermits::new(local.clone(), source_check.clone()),
             source_check,
-            health_probe: HealthProbe::new(parts.app_db.clone(), upgrades.clone()),
+            health_probe: HealthProbe::new(app_db.clone(), upgrades.clone()),
             graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),
             known_members: KnownMembers::new(local.clone()),
-            events: Arc::new(Events::new(local.clone())),
             users: Arc::new(Users::new(local.clone())),
             transports: Tasks::new("Raft transports"),
             phase: NodePhase::default(),
-            app_db: parts.app_db,
-            feeds,
+            app_db,
             ticket_key: TicketKey::default(),
             local,
             config,
@@ -153,11 +134,6 @@ impl Node {
 
     pub fn advertised(&self) -> Advertised {
         Advertised { address: self.address, host: self.config.current().host }
-    }
-
-    /// The sequence numbers of the feeds and of the cluster events.
-    pub fn history_counters(&self) -> Vec<Counter> {
-        self.feeds.counters().into_iter().chain([self.events.history.counter()]).collect()
     }
 
     /// Whether the cluster has a quorum, and this member's whole condition. Asks the leader.

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use crate::db::Duty;
 use crate::error::{Error, Result};
 use crate::membership::upgrade::Replica;
+use crate::modules::jobs::Jobs;
 use crate::state::{LifecycleError, Need, State};
 use crate::support::runtimes::run_on;
 use crate::tasks::{join_all, panic_message};
@@ -195,7 +196,7 @@ fn cache_checks(state: &State) -> (Vec<CheckOutcome>, Option<String>) {
         .node()
         .is_ok_and(|node| node.upgrades.check(Replica::Serving).is_err() || node.upgrades.coming().is_some());
     let (mut checks, mut member_failure) = (Vec::new(), None);
-    for (name, is_loaded) in state.cache_loads() {
+    for (name, is_loaded) in state.built_in::<Jobs>().member_jobs.cache_loads() {
         let mut failure = (!is_loaded).then(|| format!("the cache {name:?} has not been loaded yet"));
         if awaits_upgrade {
             member_failure = member_failure.or(failure.take());

@@ -16,6 +16,7 @@ mod lifecycle;
 mod metrics_collectors;
 mod server_addresses;
 mod shared_values;
+mod stop_step;
 mod tenure;
 mod versions;
 
@@ -36,8 +37,6 @@ use crate::db::{Budgets, Fence};
 use crate::error::Error;
 use crate::membership::hooks::known_members::Departure;
 use crate::membership::trust_store::TrustedMember;
-use crate::membership::upgrade::Replica;
-use crate::modules::feeds::{FeedChange, Feeds, Follower};
 use crate::node::Node;
 use crate::state_dir::StateDir;
 use crate::supervisor::Supervisor;
@@ -61,12 +60,14 @@ pub(crate) use lifecycle::{Lifecycle, LifecycleError, Need};
 pub(crate) use metrics_collectors::{Measurement, Measurements};
 pub(crate) use server_addresses::ServerAddresses;
 pub(crate) use shared_values::{PartError, SharedValues};
+pub(crate) use stop_step::StopStep;
+pub(crate) use versions::comes_with_upgrade;
 
 /// A handle to the running daemon. Handlers use it as an extractor, every hook receives it as its first argument, and
 /// tests get it from [`Handle::state`](crate::Handle::state). Cheap to clone.
 ///
-/// Start with the [essentials](#essentials). Background work also uses [`State::cached`] and [`State::wait_for_job`],
-/// and the hook `post_remove` uses [`State::departure`].
+/// Start with the [essentials](#essentials). Background work also uses [`State::feed`], [`State::cached`] and
+/// [`State::wait_for_job`], and the hook `post_remove` uses [`State::departure`].
 ///
 /// ```
 /// use microcluster::{Json, Result, State};
@@ -231,30 +232,6 @@ impl State {
     }
 }
 
-/// # Change feeds
-impl State {
-    /// Resumes a change feed after the last sequence number that the caller has seen. Works on any member.
-    ///
-    /// # Errors
-    /// Same as [`State::feed`], or 410 if some changes after that number are no longer retained.
-    pub async fn feed_after(&self, name: &str, number: i64) -> Result<Follower<FeedChange>, Error> {
-        self.follow(name, Some(number)).await
-    }
-
-    async fn follow(&self, name: &str, after: Option<i64>) -> Result<Follower<FeedChange>, Error> {
-        let node = self.node()?;
-        node.upgrades.check(Replica::Serving)?;
-        let feed = node.feeds.find(name)?;
-        if node.upgrades.coming().is_some() {
-            node.app_db.linearize().await?;
-            if !Feeds::has_table(&node.app_db, name).await? {
-                return Err(versions::comes_with_upgrade(&node, &format!("the feed {name}")));
-            }
-        }
-        Ok(feed.follow(&node.app_db, after).await?)
-    }
-}
-
 /// # Users
 impl State {
     /// Looks up the user with this bearer token on this member only. Returns `None` if the token is unknown, revoked or
@@ -289,12 +266,12 @@ impl State {
 
     /// Whether this daemon trusts any issuer.
     pub(crate) fn has_issuers(&self) -> bool {
-        self.components().issuers.is_some()
+        self.components().token_verifier().is_some()
     }
 
     /// The credential that a token of an issuer is. `None` for a token that names no issuer of this daemon.
     pub(crate) async fn issued_credential(&self, token: &str) -> Result<Option<Arc<Credential>>, Error> {
-        let Some(issuers) = &self.components().issuers else { return Ok(None) };
+        let Some(issuers) = self.components().token_verifier() else { return Ok(None) };
         let node = self.joined_node()?;
         let user = issuers.verify(token, node.now()).await?;
         Ok(user.map(|user| Arc::new(Credential::issued(user, token, node.now()))))
@@ -389,6 +366,14 @@ impl State {
 
     pub(crate) fn components(&self) -> &Components {
         &self.0.components
+    }
+
+    /// The state of a built-in module, for code that cannot capture it: the module's public methods of `State`, and
+    /// the core's direct calls. `tests/product/layers.rs` lists the callers.
+    #[allow(clippy::expect_used)]
+    pub(crate) fn built_in<T: Send + Sync + 'static>(&self) -> Arc<T> {
+        // Every daemon has all built-in modules, and they share their state unconditionally.
+        self.shared().expect("a built-in module shares this type")
     }
 
     pub(crate) fn budgets(&self) -> &Budgets {

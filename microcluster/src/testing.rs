@@ -39,6 +39,7 @@ use crate::api::listener::partition::{self, Way};
 use crate::app::App;
 use crate::builder::{Builder, Daemon};
 use crate::daemon::{Handle, StartError};
+use crate::modules::jobs::Jobs;
 use crate::modules::route_table;
 use crate::state::{Lifecycle, State};
 use crate::support::logging::tell_without_log;
@@ -287,7 +288,7 @@ impl Member {
     /// A failing job fails no test, and a test usually has no log.
     fn tell_failing_jobs(&self) {
         let Some(state) = self.running.as_ref().map(|(_, handle)| handle.state()) else { return };
-        let jobs = state.components().job_progress.running().jobs.into_iter();
+        let jobs = state.built_in::<Jobs>().progress.running().jobs.into_iter();
         let jobs = jobs.filter_map(|(name, job)| Some((format!("job {name}"), job.error?)));
         let tasks = state.supervisor().report().into_iter().filter(|(_, task)| task.is_failing);
         for (name, error) in jobs.chain(tasks.map(|(name, task)| (name, task.last_error))) {

@@ -33,9 +33,9 @@ use crate::membership::local::LocalMember;
 use crate::membership::observation::shared_read::SharedRead;
 use crate::membership::tables::schema;
 
-pub(crate) use credential_cache::Credential;
 use credential_cache::CredentialCache;
 pub use credential_cache::User;
+pub(crate) use credential_cache::{Credential, TokenVerifier};
 pub(crate) use credential_expiry::SESSION_LIFETIME;
 use credential_expiry::{CERTIFICATE_LIFETIME, INVITATION_LIFETIME, TOKEN_LIFETIME, until};
 pub(crate) use first_admin::FirstAdminCredential;

@@ -2,10 +2,9 @@
 
 use microcluster_client::Name;
 
-use super::Application;
+use super::{AccessQuery, Application, CredentialTable};
 use crate::db::ModuleVersions;
 use crate::module::Module;
-use crate::modules::backup::{AccessQuery, CredentialTable};
 use crate::state::PartError;
 
 /// An invalid module configuration.
@@ -47,6 +46,7 @@ impl Application {
         let mut before: Option<String> = None;
         for module in modules {
             let name = module.name.clone();
+            check_name(&name)?;
             if before.as_ref() == Some(&name) {
                 return Err(ModuleError::NameTwice { name });
             }
@@ -60,9 +60,8 @@ impl Application {
         Ok(self.root.values.check_parts()?)
     }
 
-    fn add_module(&mut self, module: Module) -> Result<(), ModuleError> {
+    pub(super) fn add_module(&mut self, module: Module) -> Result<(), ModuleError> {
         let Module { name, schema, serves_since, credential_tables, access_queries, values, .. } = module;
-        check_name(&name)?;
         if module.schemas > 1 {
             return Err(ModuleError::SchemaTwice { name });
         }
@@ -77,20 +76,18 @@ impl Application {
         self.root.pem_files.extend(module.pem_files);
         let kind = if schema.is_empty() { "external".to_owned() } else { ModuleVersions::kind(&name) };
         for name in credential_tables {
-            if !self.credential_tables.iter().any(|table| table.name.eq_ignore_ascii_case(&name)) {
-                self.credential_tables.push(CredentialTable { name, kind: kind.clone() });
+            if !self.credentials.tables.iter().any(|table| table.name.eq_ignore_ascii_case(&name)) {
+                self.credentials.tables.push(CredentialTable { name, kind: kind.clone() });
             }
         }
         let query = |(sql, starts_empty)| AccessQuery { sql, kind: kind.clone(), starts_empty };
-        self.access_queries.extend(access_queries.into_iter().map(query));
+        self.credentials.access_queries.extend(access_queries.into_iter().map(query));
         self.settings.rejected.extend(module.rejected_settings);
         self.root.servers.extend(module.servers);
-        self.root.feeds.extend(module.feeds);
-        self.root.histories.append(module.histories);
         self.root.hooks.append(module.hooks);
-        self.root.jobs.extend(module.jobs);
         self.root.checks.extend(module.checks);
         self.root.measurements.extend(module.measurements);
+        self.root.system.append(module.system);
         // A module without migrations must not make the cluster wait for an upgrade.
         if !schema.is_empty() {
             self.settings.modules.insert(name.clone(), Some(schema.len() as u64));

@@ -1,13 +1,14 @@
 //! Builder methods for an existing service: its router, its database handle and its SQLite file.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 
 use super::Builder;
 use crate::api::extension::{Access, AdditionalServer, Resources, Server, service};
-use crate::modules::backup::{FileVersion, Import};
+use crate::modules::backup::{FileVersion, FileVersionSetting, Import};
 use crate::state::LazyDatabase;
 
 /// The default body limit of axum's extractors, which the daemon otherwise replaces with its own.
@@ -80,9 +81,8 @@ impl Builder {
     /// back. Without the file, the daemon bootstraps no cluster and waits for `microctl init`, so omit this call for a
     /// new installation. A daemon that joins, bootstraps from a backup, or is already a member does not read the file.
     /// Every member logs a warning if the file changes later.
-    pub fn import(mut self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
-        self.application.optional.import = Some(Import { file: file.into(), version: version.into() });
-        self
+    pub fn import(self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
+        self.shared(Arc::new(Import { file: file.into(), version: version.into() }))
     }
 
     /// Sets whether `microctl init --bootstrap --restore` restores its file before
@@ -100,9 +100,8 @@ impl Builder {
     /// Sets how `microctl restore` finds the schema version of an SQLite file or SQL script, unless the operator passes
     /// `--schema-version`, or the file is a cluster's dump. By default the daemon infers it from the file's columns,
     /// and rejects a file that fits several versions.
-    pub fn schema_version_of_file(mut self, version: FileVersion) -> Self {
-        self.application.optional.file_version = Some(version);
-        self
+    pub fn schema_version_of_file(self, version: FileVersion) -> Self {
+        self.shared(Arc::new(FileVersionSetting(version)))
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Builder;
 use crate::config::{BackupSchedule, Settings};
 #[cfg(feature = "s3")]
-use crate::modules::backup::BackupBucket;
+use crate::modules::backup::{BackupBucket, BucketSetting};
 
 #[doc(hidden)]
 impl Builder {
@@ -14,6 +14,7 @@ impl Builder {
     #[cfg(feature = "s3")]
     #[must_use]
     pub fn current_bucket(&self) -> Option<(BackupBucket, BackupSchedule)> {
-        self.application.bucket.clone()
+        let setting = self.application.root.values.find::<BucketSetting>()?;
+        Some((setting.bucket.clone(), setting.schedule.clone()))
     }
 }

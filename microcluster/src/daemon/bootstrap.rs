@@ -21,7 +21,7 @@ use crate::hooks::Event;
 use crate::membership::tables::members::{self, NewMember, RowRole};
 use crate::membership::tables::{machines, marks, settings};
 use crate::membership::trust_store::{Trust, TrustedMember};
-use crate::modules::backup::PendingRestore;
+use crate::modules::backup::{PendingRestore, Restores};
 use crate::node::Node;
 use crate::state::{InitError, InitRequest, InitialRestore, NewIdentity};
 use crate::tasks::blocking;
@@ -69,11 +69,15 @@ impl CoreShared {
         request: &InitRequest,
         restore: Option<InitialRestore>,
     ) -> Result<Option<PendingRestore>, InitError> {
-        if let (Some(import), None, None) = (&self.state.components().optional.import, &request.token, &restore) {
+        let restores = self.state.built_in::<Restores>();
+        if let (Some(import), None, None) = (&restores.import, &request.token, &restore) {
             import.check_exists().await?;
         }
         let Some(restore) = restore else { return Ok(None) };
-        PendingRestore::receive(&self.state, restore).await.map(Some).map_err(|e| InitError::Restore(e.into()))
+        PendingRestore::receive(restores, &self.state, restore)
+            .await
+            .map(Some)
+            .map_err(|e| InitError::Restore(e.into()))
     }
 
     /// Checks a request, and listens on its address.
@@ -171,8 +175,9 @@ impl CoreShared {
         self.serve(&node, tcp).await?;
         node.system_db.internal().initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
         self.reached("Raft begun");
+        let restores = self.state.built_in::<Restores>();
         // A restore would replace the imported tables.
-        let import = self.state.components().optional.import.as_ref().filter(|_| restore.is_none());
+        let import = restores.import.as_ref().filter(|_| restore.is_none());
         match import {
             Some(_) => node.upgrades.prepare_import().await?,
             None => node.upgrades.apply_first_migrations(restore.is_some()).await?,
@@ -186,7 +191,7 @@ impl CoreShared {
         self.reached("first entries");
         if let Some(import) = import {
             let path = import.file.display().to_string();
-            let imported = Box::pin(import.run(&self.state, &node)).await;
+            let imported = Box::pin(import.run(&restores, &self.state, &node)).await;
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
             self.reached("imported");
         }

@@ -29,8 +29,9 @@ use crate::membership::observation::trust::{discover_peers, refresh_trust_store,
 use crate::membership::tables::schema;
 use crate::membership::tables::versions::Versions;
 use crate::membership::trust_store::Trust;
-use crate::membership::upgrade::{Replica, coordinate_upgrades, serves_since};
+use crate::membership::upgrade::{Replica, UpgradeParts, coordinate_upgrades, serves_since};
 use crate::module::NodeContext;
+use crate::modules::feeds::Feeds;
 use crate::node::{Node, NodeParts};
 use crate::repair::divergence_check::{detect_divergence, follow_comparisons};
 use crate::repair::rebuild::rebuild_when_permitted;
@@ -124,16 +125,21 @@ impl CoreShared {
             reconcile_due: Notify::new(),
             extra_response_time: state.settings().extra_response_time,
         });
+        let feeds = state.built_in::<Feeds>();
+        feeds.protect(&db);
+        let application = UpgradeParts {
+            app_db: db,
+            triggers: feeds,
+            serves_since: serves_since(state.settings()),
+            external_schema: state.components().schema.clone(),
+            module_schemas: state.components().module_schemas.clone(),
+        };
         let parts = |hooks| NodeParts {
             local,
             config,
-            serves_since: serves_since(state.settings()),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
-            external_schema: state.components().schema.clone(),
-            feeds: &state.components().feeds,
-            module_schemas: state.components().module_schemas.clone(),
-            app_db: db,
+            application,
             server_certificate: state.server_certificate().clone(),
             hooks,
         };
@@ -174,7 +180,7 @@ impl CoreShared {
         self.spawn_early_tasks(context);
         self.spawn_converted_tasks(context);
         self.spawn_member_tasks(context);
-        for (need, task) in &self.system.node_tasks {
+        for (need, task) in &self.state.components().system.node_tasks {
             let run = task.run.clone();
             context.spawn(task.name, *need, move |context, task| run(context, task));
         }
@@ -227,7 +233,7 @@ impl CoreShared {
         context.spawn("operations", need, |it, task| close_records(it.state, it.node, task));
         context.spawn("operation expiry", need, |it, task| expire_records(it.state, it.node, task));
         context.spawn("vacuum", need, |it, task| vacuum_when_due(it.node.system_db.clone(), it.node.id, task));
-        let counters = [self.state.components().counters.clone(), context.node.history_counters()].concat();
+        let counters = self.state.components().counters.clone();
         context.spawn("counters", need, move |it, task| {
             record_recovery_counters(it.node.system_db.clone(), it.node.upgrades.clone(), counters.clone(), task)
         });

@@ -8,8 +8,7 @@ use crate::error::Chain;
 use crate::hooks::Event;
 use crate::membership::changes::StopIntent;
 use crate::membership::local::phase::Phase;
-use crate::modules::jobs::GRACE;
-use crate::state::Need;
+use crate::state::{Need, StopStep};
 use crate::tasks::blocking;
 
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
@@ -23,15 +22,12 @@ impl Core {
     /// Transfers the vote and the leadership, drains the requests, and stops each part before those that it needs.
     pub(super) async fn stop_serving(&self) {
         let shared = &self.shared;
-        let drain = shared.state.settings().drain_timeout;
-        // The next job runner starts the jobs once they have stopped here.
-        tokio::join!(shared.on_stop(), shared.has_ended_jobs(drain));
-        let (shipping, mut has_led) = (shared.state.components().optional.shipping.clone(), false);
+        let (components, drain) = (shared.state.components(), shared.state.settings().drain_timeout);
+        tokio::join!(shared.on_stop(), components.before(StopStep::Drain(drain)));
+        let mut has_led = false;
         if let Ok(node) = shared.state.node() {
             has_led = node.system_db.status().is_leader();
-            if let Some(shipping) = &shipping {
-                shipping.flush_before_stop(&node).await;
-            }
+            components.before(StopStep::StepDown(node.clone())).await;
             node.graceful_stop.step_down().await;
         }
         // All listeners share one drain deadline.
@@ -44,13 +40,8 @@ impl Core {
         );
         let running = shared.running.lock().await.take();
         if let Some(running) = running {
-            let node = running.node.clone();
-            let flush = async {
-                if let Some(shipping) = &shipping {
-                    shipping.flush_after_stop(&node, has_led).await;
-                }
-            };
-            running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
+            let last_work = components.before(StopStep::CloseDatabase { node: running.node.clone(), has_led });
+            running.stop(deadline.saturating_duration_since(Instant::now()), last_work).await;
         }
     }
 
@@ -62,7 +53,7 @@ impl Core {
         if let Some(health) = &self.health {
             health.close(Duration::ZERO).await;
         }
-        shared.state.components().backups.stop().await;
+        shared.state.components().before(StopStep::Exit).await;
         if let Some(audit) = shared.state.audit().cloned() {
             blocking("closing the audit log", move || audit.close()).await.ok();
         }
@@ -86,8 +77,7 @@ impl CoreShared {
     /// Stops the running parts of a member, if there are any.
     pub(crate) async fn stop_member(&self, drain: Duration) {
         self.state.set_node(None);
-        // The jobs are cancelled by now, and drop themselves after their grace period.
-        self.has_ended_jobs(GRACE * 2).await;
+        self.state.components().before(StopStep::StopMember).await;
         let running = self.running.lock().await.take();
         if let Some(running) = running {
             running.stop(drain, async {}).await;
@@ -102,13 +92,6 @@ impl CoreShared {
             }
             drained.await;
         }
-    }
-
-    /// Waits for the jobs that run on this member, which end by themselves when its node drains.
-    pub(super) async fn has_ended_jobs(&self, limit: Duration) {
-        let progress = &self.state.components().job_progress;
-        let member_jobs = &self.state.components().member_jobs;
-        tokio::time::timeout(limit, async { tokio::join!(progress.has_ended(), member_jobs.are_idle()) }).await.ok();
     }
 
     async fn on_stop(&self) {

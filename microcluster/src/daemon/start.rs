@@ -84,7 +84,6 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, mpsc::R
     db::check_hooks().map_err(StartError::invalid)?;
     settings_check::validate(&mut application.settings)?;
     application.validate().map_err(StartError::invalid)?;
-    let issuer_mistakes = application.issuer_mistakes();
     let Application { settings, root, .. } = &mut application;
     let (mut checks, mut pem_files) = (root.checks.clone(), root.pem_files.clone());
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
@@ -109,7 +108,6 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, mpsc::R
         .extend(blocking("PEM files", move || crate::certificates::pem_files::rejections(&checked, pem_files)).await?);
     let (dir, server, stored) =
         blocking("state directory", move || load(dir, &pre_init_listeners).map_err(with_remedy)).await??;
-    settings.rejected.extend(issuer_mistakes);
     settings.rejected.extend(malloc_arenas::rejection());
     let loaded = dir.clone();
     settings.rejected.extend(blocking("daemon.yaml", move || super::crash_recovery::config_mistake(&loaded)).await?);
@@ -149,7 +147,6 @@ async fn assemble(mut application: Application) -> Result<(Core, Stored, mpsc::R
         pre_init: Mutex::default(),
         previous_cluster,
         routes,
-        system: application.root.system,
         hooks: Runner::new(application.root.hooks, state.settings().hook_timeout),
         reload: Arc::default(),
     });
@@ -335,7 +332,7 @@ impl CoreShared {
         supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
         supervisor.spawn(tasks, "incidents", state, |state, _| incident_metrics::count_incidents(state));
         supervisor.spawn(tasks, "memory", &state.budgets().memory, release_free_memory);
-        for task in &self.system.daemon_tasks {
+        for task in &state.components().system.daemon_tasks {
             let run = task.run.clone();
             supervisor.spawn(tasks, task.name, state, move |state, task| run(state, task));
         }

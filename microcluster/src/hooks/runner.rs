@@ -23,7 +23,7 @@ use crate::membership::observation::liveness::RoleChanges;
 use crate::membership::tables::members::JoinId;
 use crate::membership::upgrade::Replica;
 use crate::node::Node;
-use crate::state::{Freshness, Need, State};
+use crate::state::{Freshness, Need, State, StopStep};
 use crate::support::runtimes::Runtimes;
 use crate::tasks::panic_message;
 
@@ -159,7 +159,7 @@ impl HookQueue {
             return Ok(());
         }
         if matches!(event, Event::PreRemove { .. } | Event::OnStop) {
-            state.components().member_jobs.finish_before(hook).await;
+            state.components().before(StopStep::Hook(hook)).await;
         }
         if let Some(hold) = &mut hold {
             hold.enter_hook();

@@ -50,10 +50,9 @@ use crate::membership::observation::liveness::Liveness;
 use crate::membership::tables::machines;
 use crate::membership::tables::migrations::{MigrationLists, MigrationRecord};
 use crate::membership::tables::schema::INTERNAL;
-use crate::modules::feeds::Feeds;
 
 pub(crate) use coordinator::coordinate_upgrades;
-pub(crate) use feed_triggers::maintain_feeds;
+pub(crate) use feed_triggers::{Script, Triggers};
 pub(crate) use replica_needs::Replica;
 pub(crate) use version_compatibility::serves_since;
 
@@ -65,7 +64,7 @@ pub(crate) struct Upgrades {
     app_db: Database,
     /// The same, but it waits for those migrations.
     migrated_db: Database,
-    feeds: Arc<Feeds>,
+    triggers: Arc<dyn Triggers>,
     liveness: Arc<Liveness>,
     membership: Arc<MembershipChanges>,
     announcer: Arc<Announcer>,
@@ -103,7 +102,7 @@ pub(crate) struct Upgrades {
 /// What the application contributes to an upgrade.
 pub(crate) struct UpgradeParts {
     pub app_db: Database,
-    pub feeds: Arc<Feeds>,
+    pub triggers: Arc<dyn Triggers>,
     /// The lowest level of a cluster in which this member serves.
     pub serves_since: Level,
     pub external_schema: Vec<SchemaUpdate>,
@@ -203,7 +202,7 @@ impl Upgrades {
             announcer,
             app_db: parts.app_db.internal().accepting_unmigrated(),
             migrated_db: parts.app_db.clone(),
-            feeds: parts.feeds,
+            triggers: parts.triggers,
             // The member waits until the versions have been compared.
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
             cluster: Mutex::default(),

@@ -1,4 +1,4 @@
-//! What only the built-in modules can register: routes below `/core`, system tasks and core metrics.
+//! What only the built-in modules can register: routes below `/core`, tasks, core metrics and work before a stop.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,10 +8,11 @@ use futures_util::future::BoxFuture;
 use super::Module;
 use crate::api::Route;
 use crate::node::Node;
-use crate::state::{Need, State};
+use crate::state::{Need, State, StopStep};
 use crate::supervisor::Task;
 use crate::support::metrics::Metrics;
 use crate::tasks::Tasks;
+use crate::users::TokenVerifier;
 
 /// The crate-private part of a [`Module`]. It is empty in an application's modules.
 #[derive(Clone, Default)]
@@ -20,11 +21,14 @@ pub(crate) struct SystemParts {
     pub daemon_tasks: Vec<SystemTask<State>>,
     pub node_tasks: Vec<(Need, SystemTask<NodeContext>)>,
     pub metrics: Vec<CoreMetrics>,
+    pub before_stop: Vec<BeforeStop>,
+    pub token_verifier: Option<Arc<dyn TokenVerifier>>,
 }
 
 /// A function, because the routes are needed only to open a listener or to describe the API.
-pub(crate) type CoreRoutes = Arc<dyn Fn() -> Vec<Route> + Send + Sync>;
-pub(crate) type CoreMetrics = Arc<dyn Fn(&State, &Metrics) + Send + Sync>;
+type CoreRoutes = Arc<dyn Fn() -> Vec<Route> + Send + Sync>;
+type CoreMetrics = Arc<dyn Fn(&State, &Metrics) + Send + Sync>;
+type BeforeStop = Arc<dyn Fn(StopStep) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The values from which the task of a node starts.
 #[derive(Clone)]
@@ -56,10 +60,10 @@ impl Module {
         self
     }
 
-    /// Adds routes whose handlers get this state of the module as an `Extension<Arc<T>>`.
-    pub(crate) fn core_routes_with<T: Send + Sync + 'static>(
+    /// Adds routes whose handlers get this state of the module as an `Extension<T>`.
+    pub(crate) fn core_routes_with<T: Clone + Send + Sync + 'static>(
         mut self,
-        own: Arc<T>,
+        own: T,
         routes: fn() -> Vec<Route>,
     ) -> Module {
         let routes = move || routes().into_iter().map(|route| route.with_extension(own.clone())).collect::<Vec<_>>();
@@ -95,6 +99,27 @@ impl Module {
         self
     }
 
+    /// Like [`Module::node_task`], for a task that gets this state of the module.
+    pub(crate) fn node_task_with<T: Clone + Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
+        self,
+        own: T,
+        name: &'static str,
+        need: Need,
+        run: impl Fn(T, NodeContext, Arc<Task>) -> F + Send + Sync + 'static,
+    ) -> Module {
+        self.node_task(name, need, move |context, task| run(own.clone(), context, task))
+    }
+
+    /// Adds work for which each step of a stop waits. The work must limit its own duration.
+    pub(crate) fn before_stop<T: Clone + Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
+        mut self,
+        own: T,
+        work: fn(T, StopStep) -> F,
+    ) -> Module {
+        self.system.before_stop.push(Arc::new(move |step| Box::pin(work(own.clone(), step))));
+        self
+    }
+
     /// Adds metrics to those of the daemon itself, which take precedence over the application's.
     pub(crate) fn core_metrics(mut self, measure: impl Fn(&State, &Metrics) + Send + Sync + 'static) -> Module {
         self.system.metrics.push(Arc::new(measure));
@@ -108,6 +133,8 @@ impl SystemParts {
         self.daemon_tasks.extend(other.daemon_tasks);
         self.node_tasks.extend(other.node_tasks);
         self.metrics.extend(other.metrics);
+        self.before_stop.extend(other.before_stop);
+        self.token_verifier = other.token_verifier.or(self.token_verifier.take());
     }
 }
 

@@ -70,9 +70,14 @@ mod shipping;
 #[cfg(not(feature = "s3"))]
 mod shipping_disabled;
 
+use std::sync::Arc;
+
+use crate::application::Application;
+use crate::config::BackupSchedule;
 use crate::membership::upgrade::Replica;
 use crate::module::Module;
-use crate::state::{Need, State};
+use crate::modules::feeds::Feeds;
+use crate::state::{Need, State, StopStep};
 use crate::support::metrics::Metrics;
 
 pub use atomic_file::NewFile;
@@ -86,35 +91,83 @@ pub use import::copy_sqlite_file;
 pub(crate) use import::{Import, PendingRestore};
 pub(crate) use last_restore::record_restore;
 pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
-pub(crate) use restore::{AccessQuery, CredentialTable, Credentials, Restores, restore, restore_replaced};
-pub(crate) use schedule::Backups;
+pub(crate) use restore::{Restores, restore, restore_replaced};
+use schedule::LocalBackups;
 pub(crate) use schedule_lock::BackupPhase;
 #[cfg(feature = "s3")]
 pub(crate) use shipping::Shipping;
 #[cfg(not(feature = "s3"))]
 pub(crate) use shipping_disabled::Shipping;
 
-pub(super) fn module() -> Module {
-    Module::built_in()
-        .core_routes(routes::routes)
-        .core_routes(routes::initial_restore::routes)
-        .daemon_task("imported file", import_watch::watch_imported_file)
-        // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-        .node_task("backups", Need::Member(Replica::Converted), |it, task| {
-            schedule::run_backup_schedule(it.state, it.node, task)
-        })
-        .node_task("replaced tables", Need::Member(Replica::Converted), |it, task| {
-            schedule::release_replaced_tables(it.node, task)
-        })
-        .node_task("declarations", Need::Member(Replica::Converted), |it, task| {
-            it.state.components().restores.clone().check_declarations(it.node, task)
-        })
-        .core_metrics(measure)
+/// The backups and restores of this member.
+pub(crate) struct Backups {
+    pub local: LocalBackups,
+    /// `None` without a bucket.
+    pub shipping: Option<Shipping>,
+    restores: Arc<Restores>,
 }
 
-fn measure(state: &State, into: &Metrics) {
-    if let (Some(shipping), Ok(node)) = (&state.components().optional.shipping, state.joined_node()) {
-        shipping.measure(node.now(), into);
+/// The arguments of `Builder::backups_to`.
+#[cfg(feature = "s3")]
+pub(crate) struct BucketSetting {
+    pub bucket: BackupBucket,
+    pub schedule: BackupSchedule,
+}
+
+/// The argument of `Builder::schema_version_of_file`.
+pub(crate) struct FileVersionSetting(pub FileVersion);
+
+pub(super) fn module(backups: Arc<Backups>) -> Module {
+    let (restores, import) = (backups.restores.clone(), backups.restores.import.clone());
+    let member = Need::Member(Replica::Converted);
+    Module::built_in()
+        .core_routes_with(backups.clone(), routes::routes)
+        .core_routes(routes::initial_restore::routes)
+        .daemon_task("imported file", move |state, task| import_watch::watch_imported_file(import.clone(), state, task))
+        // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
+        .node_task_with(backups.clone(), "backups", member, schedule::run_backup_schedule)
+        .node_task("replaced tables", member, |it, task| schedule::release_replaced_tables(it.node, task))
+        .node_task_with(restores.clone(), "declarations", member, |restores, it, task| {
+            restores.check_declarations(it.node, task)
+        })
+        .before_stop(backups.clone(), Backups::finish_before)
+        .core_metrics(move |state, into| backups.measure(state, into))
+        .shared(restores)
+}
+
+impl Backups {
+    /// Judges only the final settings, because an operator's flag may have corrected the application's.
+    pub fn new(application: &mut Application, feeds: Arc<Feeds>) -> Backups {
+        let settings = &mut application.settings;
+        settings.rejected.extend(settings.backups.as_ref().and_then(BackupSchedule::rejection));
+        #[cfg(feature = "s3")]
+        let shipping = application.root.values.find::<BucketSetting>().map(|setting| {
+            let BucketSetting { bucket, schedule } = &*setting;
+            settings.rejected.extend(bucket.missing_choice().into_iter().chain(schedule.rejection()));
+            settings.ships_log = true;
+            application.root.pem_files.extend(std::env::var_os("AWS_CA_BUNDLE").map(Into::into));
+            Shipping::new(bucket.clone(), schedule.clone())
+        });
+        #[cfg(not(feature = "s3"))]
+        let shipping = None;
+        Backups { local: LocalBackups::default(), shipping, restores: Arc::new(Restores::new(application, feeds)) }
     }
-    state.components().backups.measure(state, into);
+
+    async fn finish_before(self: Arc<Self>, step: StopStep) {
+        match (step, &self.shipping) {
+            (StopStep::StepDown(node), Some(shipping)) => shipping.flush_before_stop(&node).await,
+            (StopStep::CloseDatabase { node, has_led }, Some(shipping)) => {
+                shipping.flush_after_stop(&node, has_led).await;
+            }
+            (StopStep::Exit, _) => self.local.stop().await,
+            _ => {}
+        }
+    }
+
+    fn measure(&self, state: &State, into: &Metrics) {
+        if let (Some(shipping), Ok(node)) = (&self.shipping, state.joined_node()) {
+            shipping.measure(node.now(), into);
+        }
+        self.local.measure(state, into);
+    }
 }

@@ -6,6 +6,7 @@ pub(crate) mod action;
 pub(crate) mod events;
 mod feed;
 mod history;
+mod readers;
 mod retention;
 mod ring_buffer;
 mod routes;
@@ -16,30 +17,59 @@ mod tests;
 mod topics;
 mod type_erased;
 
-use crate::membership::upgrade::{Replica, maintain_feeds};
+use std::sync::Arc;
+
+use crate::application::Application;
+use crate::membership::upgrade::Replica;
 use crate::module::{Module, NodeContext};
 use crate::state::Need;
+use crate::supervisor::Task;
+use readers::Readers;
+use type_erased::Histories;
 
 pub use feed::{Feed, FeedChange, feed_table};
-pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
+pub(crate) use feed::{Feeds, schema_alone};
 pub use history::{Columns, History};
 pub use retention::Kept;
 pub use subscriber::{FollowError, Follower};
-pub(crate) use type_erased::Histories;
 
-pub(super) fn module() -> Module {
-    Module::built_in()
-        .core_routes(routes::routes)
-        .node_task("feeds", Need::Node(Replica::Converted), |it, task| maintain_feeds(it.node.upgrades.clone(), task))
-        .node_task("events", Need::Node(Replica::Converted), |it, task| {
-            events::run_event_log(it.node.events.clone(), task)
+pub(super) fn module(feeds: Arc<Feeds>, application: &Application) -> Module {
+    let readers = Arc::new(Readers::new(feeds.clone()));
+    let counters = feeds.counters().into_iter().chain([events::history().counter()]).collect();
+    let converted = Need::Node(Replica::Converted);
+    Module { counters, ..Module::built_in() }
+        .core_routes_with(readers.clone(), routes::routes)
+        .node_task_with(readers.clone(), "feeds", converted, maintain_feeds)
+        .node_task_with(readers.clone(), "events", converted, |readers, it, task| {
+            events::run_event_log(events::Events::on(&it.node), readers.on(&it.node).events.clone(), task)
         })
-        .node_task("histories", Need::Node(Replica::Converted), |it, _| run_histories(it))
+        .node_task_with(Histories::declared(application), "histories", converted, |histories, it, _| {
+            run_histories(histories, it)
+        })
+        .shared(feeds)
+        .shared(readers)
+}
+
+/// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates their triggers
+/// after each schema change.
+async fn maintain_feeds(readers: Arc<Readers>, NodeContext { node, .. }: NodeContext, task: Arc<Task>) {
+    let mut histories = Histories::default();
+    readers.on(&node).feeds.values().for_each(|feed| histories.add(feed));
+    if histories.is_empty() {
+        return;
+    }
+    node.upgrades.wait_for(Replica::Connected).await;
+    let ended = tokio::select! {
+        ended = histories.run(&node.app_db) => ended,
+        ended = node.upgrades.follow_schema(&task) => ended,
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "the feeds are closed");
+    }
 }
 
 /// Reads the application's histories for this member's subscribers, and trims them while it leads.
-async fn run_histories(NodeContext { state, node, .. }: NodeContext) {
-    let histories = &state.components().histories;
+async fn run_histories(histories: Histories, NodeContext { state, node, .. }: NodeContext) {
     if histories.is_empty() {
         return;
     }

@@ -15,6 +15,7 @@ mod active_jobs;
 mod cache;
 mod cache_contact;
 mod cache_sources;
+mod declarations;
 mod definition;
 mod deputy;
 mod execution;
@@ -31,35 +32,77 @@ mod runner_failover;
 mod scheduler;
 mod tenure;
 
+use std::sync::Arc;
+
+use crate::application::Application;
 use crate::membership::upgrade::Replica;
 use crate::module::{Module, NodeContext};
-use crate::state::Need;
+use crate::state::{Need, StopStep};
+use definition::Job;
+use member_job_set::MemberJobs;
+use presence::RecentHeartbeats;
+use progress::JobProgress;
 
-pub(crate) use cache::cache_job;
-pub(crate) use definition::{Job, JobKind, check};
-pub(crate) use execution::GRACE;
 pub(crate) use last_success::last_successes;
-pub(crate) use member_job::RunOutcome;
-pub(crate) use member_job_set::MemberJobs;
-pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};
-pub(crate) use progress::{JobProgress, RunningJobs, report};
+pub(crate) use progress::report;
 
-pub(super) fn module() -> Module {
-    Module::built_in()
-        .core_routes(routes::routes)
-        .node_task("jobs", Need::Node(Replica::Open), |it, _| spawn_jobs(it))
-        .node_task("presence", Need::Node(Replica::Converted), |it, task| {
-            it.state.components().heartbeats.clone().track_uptime(it.node.system_db.clone(), task)
-        })
+/// The jobs, caches and presence groups of a daemon.
+pub(crate) struct Jobs {
+    /// The jobs that one member runs at a time.
+    runner_jobs: Vec<Job>,
+    /// Those of them that are running on this member.
+    pub progress: Arc<JobProgress>,
+    /// The member jobs, member tasks and caches, which run on every member.
+    pub member_jobs: MemberJobs,
+    /// The latest heartbeats of the presence groups.
+    heartbeats: Arc<RecentHeartbeats>,
 }
 
-/// Spawns the job runner and a task for each member job. They wait for the phases of the node.
-async fn spawn_jobs(NodeContext { state, node, tasks }: NodeContext) {
-    let jobs = state.components().runner_jobs.clone();
-    if !jobs.is_empty() {
-        // Critical, because nothing else would cancel the jobs when another member takes over.
-        let runner = runner_failover::run_jobs(jobs, state.clone(), node.clone(), tasks.clone());
-        tasks.spawn("job runner", state.supervisor().critical("job runner", Box::pin(runner)));
+pub(super) fn module(jobs: Arc<Jobs>) -> Module {
+    Module::built_in()
+        .core_routes_with(jobs.clone(), routes::routes)
+        .node_task_with(jobs.clone(), "jobs", Need::Node(Replica::Open), |jobs, it, _| jobs.spawn(it))
+        .node_task_with(jobs.heartbeats.clone(), "presence", Need::Node(Replica::Converted), |heartbeats, it, task| {
+            heartbeats.track_uptime(it.node.system_db.clone(), task)
+        })
+        .before_stop(jobs.clone(), Jobs::finish_before)
+        .shared(jobs)
+}
+
+impl Jobs {
+    pub fn declared(application: &Application) -> Result<Jobs, String> {
+        let jobs = application.declared::<Job>();
+        definition::check(&jobs)?;
+        let (member_jobs, runner_jobs) = MemberJobs::split_off(jobs);
+        let presence_groups = runner_jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
+        let heartbeats = Arc::new(RecentHeartbeats::new(presence_groups));
+        Ok(Jobs { progress: Arc::new(JobProgress::new(&runner_jobs)), heartbeats, runner_jobs, member_jobs })
     }
-    member_job_set::spawn_member_jobs(&state, &node, &tasks);
+
+    /// Spawns the job runner and a task for each member job. They wait for the phases of the node.
+    async fn spawn(self: Arc<Self>, NodeContext { state, node, tasks }: NodeContext) {
+        if !self.runner_jobs.is_empty() {
+            let progress = self.progress.clone();
+            let host =
+                active_jobs::JobHost { state: state.clone(), node: node.clone(), progress, tasks: tasks.clone() };
+            let runner = runner_failover::run_jobs(self.runner_jobs.clone(), host);
+            // Critical, because nothing else would cancel the jobs when another member takes over.
+            tasks.spawn("job runner", state.supervisor().critical("job runner", Box::pin(runner)));
+        }
+        member_job_set::spawn_member_jobs(&self, &state, &node, &tasks);
+    }
+
+    /// Waits for the jobs that run on this member, which return by themselves when its node drains.
+    async fn finish_before(self: Arc<Self>, step: StopStep) {
+        let limit = match step {
+            StopStep::Hook(hook) => return self.member_jobs.finish_before(hook).await,
+            // The jobs are cancelled by now, and drop themselves after their grace period.
+            StopStep::StopMember => execution::GRACE * 2,
+            // The next job runner starts the jobs once they have stopped here.
+            StopStep::Drain(limit) => limit,
+            StopStep::StepDown(_) | StopStep::CloseDatabase { .. } | StopStep::Exit => return,
+        };
+        let idle = async { tokio::join!(self.progress.has_ended(), self.member_jobs.are_idle()) };
+        tokio::time::timeout(limit, idle).await.ok();
+    }
 }

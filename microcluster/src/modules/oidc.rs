@@ -17,19 +17,23 @@ mod routes;
 mod token_validation;
 
 use std::collections::BTreeMap;
+#[cfg(feature = "oidc")]
 use std::path::Path;
+use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use microcluster_client::{Name, Timestamp};
 
+use crate::error::Error;
 use crate::membership::upgrade::Replica;
-use crate::module::Module;
+use crate::module::{Module, NodeContext};
 use crate::state::Need;
 use crate::supervisor::Task;
 #[cfg(feature = "oidc")]
 use crate::support::http_client::Web;
 use crate::support::metrics::{Metrics, number};
 use crate::tasks::join_all;
-use crate::users::credential_cache::Verified;
+use crate::users::credential_cache::{TokenVerifier, Verified};
 use issuers_file::IssuerSettings;
 #[cfg(feature = "oidc")]
 use key_refresh::KeyRefresher;
@@ -40,17 +44,24 @@ use token_validation::Token;
 #[cfg(feature = "oidc")]
 pub use discovery::{Discovery, DiscoveryError};
 pub use issuers_file::IssuersError;
-pub(crate) use token_validation::TokenError;
 
-pub(super) fn module() -> Module {
-    Module::built_in()
-        .core_routes(routes::routes)
-        .node_task("issuers", Need::Node(Replica::Open), |it, task| async move {
-            if let Some(issuers) = &it.state.components().issuers {
-                issuers.refresh_keys(it.state.state_dir(), &task).await;
-            }
-        })
-        .core_metrics(|state, into| state.components().issuers.iter().for_each(|issuers| issuers.measure(into)))
+pub(super) fn module(issuers: Option<Arc<Issuers>>) -> Module {
+    let mut module = Module::built_in().core_routes_with(issuers.clone(), routes::routes).node_task_with(
+        issuers.clone(),
+        "issuers",
+        Need::Node(Replica::Open),
+        refresh_keys,
+    );
+    let Some(issuers) = issuers else { return module };
+    module.rejected_settings.clone_from(&issuers.mistakes);
+    module.system.token_verifier = Some(issuers.clone());
+    module.core_metrics(move |_, into| issuers.measure(into))
+}
+
+/// Keeps the keys of all issuers current, with a copy in the state directory. Returns only if there are no issuers.
+async fn refresh_keys(issuers: Option<Arc<Issuers>>, NodeContext { state, .. }: NodeContext, task: Arc<Task>) {
+    let Some(issuers) = issuers else { return };
+    join_all(issuers.issuers.iter().map(|issuer| issuer.keys.refresh_periodically(state.state_dir(), &task))).await;
 }
 
 /// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/users.md`
@@ -68,7 +79,7 @@ pub(super) fn module() -> Module {
 pub struct Issuers {
     issuers: Vec<Issuer>,
     /// The mistakes in the file that do not keep a member from starting.
-    pub(crate) mistakes: Vec<String>,
+    mistakes: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -104,21 +115,6 @@ impl Issuers {
         self.issuers.iter().map(|issuer| issuer.settings.public()).collect()
     }
 
-    /// The user of a token. `None` for a token that names none of these issuers: it may be one of the application.
-    pub(crate) async fn verify(&self, token: &str, now: Timestamp) -> Result<Option<Verified>, TokenError> {
-        let Some(token) = Token::parse(token) else { return Ok(None) };
-        let Some(issuer) = self.issuers.iter().find(|issuer| token.issuer() == Some(&issuer.settings.url)) else {
-            return Ok(None);
-        };
-        issuer.keys.check_signature(&token).await?;
-        claim_mapping::user(&token, &issuer.settings, now).map(Some)
-    }
-
-    /// Keeps the keys of all issuers current, with a copy in `dir`. Returns only if there are no issuers.
-    pub(crate) async fn refresh_keys(&self, dir: &Path, task: &Task) {
-        join_all(self.issuers.iter().map(|issuer| issuer.keys.refresh_periodically(dir, task))).await;
-    }
-
     /// The issuers' names, each with a digest of its rules. Equal on members that admit the same users.
     pub(crate) fn summary(&self) -> String {
         let mut issuers: Vec<String> = self.issuers.iter().map(|issuer| issuer.settings.summary()).collect();
@@ -145,5 +141,18 @@ impl Issuers {
                 into.gauge("microcluster_issuer_failed", "1 if this member cannot fetch the keys of an OIDC issuer");
             failed.with("issuer", &settings.name).set(number(keys.failure().is_some().into()));
         }
+    }
+}
+
+impl TokenVerifier for Issuers {
+    fn verify<'a>(&'a self, token: &'a str, now: Timestamp) -> BoxFuture<'a, Result<Option<Verified>, Error>> {
+        Box::pin(async move {
+            let Some(token) = Token::parse(token) else { return Ok(None) };
+            let Some(issuer) = self.issuers.iter().find(|issuer| token.issuer() == Some(&issuer.settings.url)) else {
+                return Ok(None);
+            };
+            issuer.keys.check_signature(&token).await?;
+            Ok(Some(claim_mapping::user(&token, &issuer.settings, now)?))
+        })
     }
 }

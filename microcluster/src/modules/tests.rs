@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use microcluster_client::InitConfig;
+use parking_lot::Mutex;
 
 use super::built_in;
 use crate::api::RouteAccess;
@@ -52,16 +53,28 @@ impl Observed {
     }
 }
 
-async fn start_observed(dir: &Path, own: Module) -> (Handle, Vec<Arc<Observed>>) {
-    let (mut modules, mut tasks) = (built_in(), Vec::new());
+type ObservedTasks = Mutex<Vec<Arc<Observed>>>;
+
+fn observed_modules(application: &mut Application) -> Result<Vec<Module>, String> {
+    let mut modules = built_in(application)?;
+    let tasks = application.root.values.find::<ObservedTasks>().unwrap();
     for Module { system, .. } in &mut modules {
-        tasks.extend(system.daemon_tasks.iter_mut().map(|task| Observed::of(task, None)));
-        tasks.extend(system.node_tasks.iter_mut().map(|(need, task)| Observed::of(task, Some(*need))));
+        tasks.lock().extend(system.daemon_tasks.iter_mut().map(|task| Observed::of(task, None)));
+        tasks.lock().extend(system.node_tasks.iter_mut().map(|(need, task)| Observed::of(task, Some(*need))));
     }
-    let mut application = Application::new(Settings::new(dir.to_owned()), Vec::new);
-    modules.into_iter().for_each(|module| application.root.system.append(module.system));
-    application.modules.push(own);
-    (daemon::start(application).await.unwrap(), tasks)
+    Ok(modules)
+}
+
+async fn start_observed(dir: &Path, own: Module) -> (Handle, Vec<Arc<Observed>>) {
+    let tasks = Arc::<ObservedTasks>::default();
+    let mut application = Application::new(Settings::new(dir.to_owned()), observed_modules);
+    application.modules.push(own.shared(tasks.clone()));
+    let daemon = daemon::start(application).await.unwrap();
+    (daemon, tasks.lock().clone())
+}
+
+fn empty_application() -> Application {
+    Application::new(Settings::new("unused".into()), built_in)
 }
 
 async fn bootstraps(dir: &Path) -> bool {
@@ -120,7 +133,7 @@ async fn a_bootstrap_that_is_rolled_back_starts_no_task_of_a_member() {
 #[test]
 fn each_route_is_below_core_and_needs_a_credential() {
     let mut open = BTreeSet::new();
-    for Module { system, .. } in built_in() {
+    for Module { system, .. } in built_in(&mut empty_application()).unwrap() {
         assert!(!system.routes.is_empty());
         for route in system.routes.iter().flat_map(|routes| routes()) {
             assert!(route.is_core() && route.path.starts_with("/core/"), "{}", route.path);
@@ -134,8 +147,9 @@ fn each_route_is_below_core_and_needs_a_credential() {
 
 #[test]
 fn a_built_in_module_reserves_no_name_and_records_no_version() {
-    assert!(built_in().iter().all(|module| module.name.is_empty() && module.schema.is_empty()));
-    let mut application = Application::new(Settings::new("unused".into()), built_in);
+    let modules = built_in(&mut empty_application()).unwrap();
+    assert!(modules.iter().all(|module| module.name.is_empty() && module.schema.is_empty()));
+    let mut application = empty_application();
     application.validate().unwrap();
     assert!(application.settings.modules.is_empty());
 }

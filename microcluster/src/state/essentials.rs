@@ -9,7 +9,6 @@ use super::{Connect, State};
 use crate::db::{AsInternal, Database};
 use crate::error::Error;
 use crate::membership::upgrade::Replica;
-use crate::modules::feeds::{FeedChange, Follower};
 
 /// # Essentials
 impl State {
@@ -86,25 +85,6 @@ impl State {
     #[must_use]
     pub fn state_dir(&self) -> &Path {
         self.0.dir.path()
-    }
-
-    /// Subscribes to one of the application's change feeds, starting with the first change after this call.
-    ///
-    /// ```
-    /// # async fn example(state: microcluster::State) -> microcluster::Result<()> {
-    /// let mut changes = state.feed("inventory").await?;
-    /// loop {
-    ///     let change = changes.next().await?;
-    ///     println!("{}: {:?} {}", change.number, change.kind, change.key);
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// 503 while the daemon is not a cluster member, is waiting for an upgrade, or has no quorum.
-    #[doc(alias = "subscribe")]
-    pub async fn feed(&self, name: &str) -> Result<Follower<FeedChange>, Error> {
-        self.follow(name, None).await
     }
 
     /// The application version.

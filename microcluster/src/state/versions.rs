@@ -99,7 +99,7 @@ impl State {
     }
 }
 
-pub(super) fn comes_with_upgrade(node: &Node, what: &str) -> Error {
+pub(crate) fn comes_with_upgrade(node: &Node, what: &str) -> Error {
     let reason = node.upgrades.coming().unwrap_or_default().reason();
     Error::unavailable(format!("{what} is not available until the cluster is upgraded{reason}")).retry_after(10)
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::sql_grants::GrantTable;
 use super::table;
 use crate::db::{Denial, Premise, Requirement};
+use crate::error::Error;
 
 /// The maximum number of characters that the [`User::name`] of an issuer's user takes from the full name.
 const READABLE_MAX: usize = 30;
@@ -141,6 +143,12 @@ impl User {
     pub fn is_in(&self, group: &str) -> bool {
         self.all_groups().any(|joined| joined == group)
     }
+}
+
+/// Verifies the tokens of issuers outside the cluster.
+pub(crate) trait TokenVerifier: Send + Sync {
+    /// The user of a token. `None` for a token that names no known issuer: it may be one of the application.
+    fn verify<'a>(&'a self, token: &'a str, now: Timestamp) -> BoxFuture<'a, Result<Option<Verified>, Error>>;
 }
 
 /// The user of an issuer's valid token.

@@ -51,25 +51,27 @@ const EXTENSIONS: &[(&str, &str)] = &[
 /// The built-in modules. Each uses only modules before it.
 const MODULES: &[&[&str]] = &[&["feeds"], &["fleet"], &["oidc"], &["sql"], &["jobs"], &["backup"], &["health"]];
 
-/// What `Builder` collects and `State` hands out. These name the modules' types, and are not part of the core.
-const BUILDER_AND_STATE: &[&str] = &["application", "components", "module", "state"];
-
 /// The only uses of a built-in module by the core, as (user with its children, module). Each would need an extension
 /// point with a single user. Do not add one.
-const DIRECT_CALLS: [(&str, &str); 8] = [
-    // The feeds keep state for as long as a membership lasts.
-    ("node", "feeds"),
+const DIRECT_CALLS: [(&str, &str); 4] = [
+    // The feeds give each node the triggers that its upgrades replace.
     ("daemon/member_tasks", "feeds"),
-    // The log entry of an upgrade replaces the triggers.
-    ("membership/upgrade", "feeds"),
     // A wrong ticket or bootstrap file fails the start.
     ("daemon/start", "fleet"),
-    // A bootstrap imports or restores a file, and the log is flushed before and after the member stops.
+    // A bootstrap imports or restores a file.
     ("daemon/bootstrap", "backup"),
-    ("daemon/shutdown", "backup"),
-    // The shutdown and two hooks wait for running jobs.
-    ("daemon/shutdown", "jobs"),
-    ("hooks/runner", "jobs"),
+    // A member is not ready until its caches are loaded.
+    ("readiness", "jobs"),
+];
+
+/// The files outside of [`DIRECT_CALLS`] that find a module's state by its type, because an application calls them with
+/// only a `State`. Routes and tasks capture that state instead.
+const LOOK_UPS: &[&str] = &[
+    "modules/feeds/readers",
+    "modules/jobs/cache",
+    "modules/jobs/member_job_wait",
+    "modules/jobs/presence",
+    "testing",
 ];
 
 /// The modules of the database, lowest first. Each uses only modules before it.
@@ -136,10 +138,7 @@ fn no_module_uses_what_lies_above_it() {
 #[test]
 fn the_core_imports_no_built_in_module() {
     let (mut unused, mut wrong) = (BTreeSet::from(DIRECT_CALLS), Vec::new());
-    let is_core = |module: &[String]| {
-        layer(module) < level(LAYERS, "modules") && !BUILDER_AND_STATE.iter().any(|path| is_in(module, path))
-    };
-    for (module, used) in sdk_imports().iter().filter(|(module, _)| is_core(module)) {
+    for (module, used) in sdk_imports().iter().filter(|(module, _)| layer(module) < level(LAYERS, "modules")) {
         for feature in used.iter().filter_map(|path| built_in(path)) {
             match DIRECT_CALLS.iter().find(|(user, used)| is_in(module, user) && *used == feature) {
                 Some(call) => drop(unused.remove(call)),
@@ -163,20 +162,36 @@ fn a_built_in_module_uses_only_earlier_ones() {
     assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
 }
 
-/// Only the application's values are found by type at run time.
+/// The core could call a crate-private method without importing its module.
+#[test]
+fn a_built_in_module_adds_only_public_methods_to_the_core() {
+    for (module, code) in code_of_modules("src").filter(|(module, _)| built_in(module).is_some()) {
+        let blocks = ["State", "Module", "Node", "Components"].map(|name| format!("\nimpl {name} {{"));
+        for block in blocks.iter().flat_map(|start| code.split(start).skip(1)) {
+            let methods = block.split("\n}").next().unwrap_or_default();
+            assert!(!methods.contains("pub(crate)"), "{module:?}: make it a method of the module's state");
+        }
+    }
+}
+
+/// Only the application's values, and the state of the listed modules, are found by type at run time.
 #[test]
 fn the_sdk_looks_up_none_of_its_own_components() {
-    let (source, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), Vec::new());
-    collect(&source, &mut files);
-    files.retain(|file| !names_after(".shared::<", &fs::read_to_string(file).expect("a source file")).is_empty());
-    assert_eq!(files, [source.join("api/extension/extract.rs")], "add a field to `Components`");
+    let callers = |call: &str| -> BTreeSet<String> {
+        code_of_modules("src").filter(|(_, code)| code.contains(call)).map(|(module, _)| module.join("/")).collect()
+    };
+    assert_eq!(callers(".shared::<"), ["api/extension/extract".to_owned()].into(), "capture the value");
+    let mut unexpected = callers(".built_in::<");
+    assert!(LOOK_UPS.iter().all(|file| unexpected.contains(*file)), "remove a file from LOOK_UPS");
+    unexpected.retain(|file| !LOOK_UPS.contains(&&**file) && DIRECT_CALLS.iter().all(|(user, _)| user != file));
+    assert!(unexpected.is_empty(), "capture the module's state in {unexpected:?}");
 }
 
 #[test]
 fn a_component_counts_as_a_use_of_its_module() {
-    let code = "state\n    .components()\n    .optional\n    .shipping; f(&state.components().health); node.feeds.x()";
+    let code = "state\n  .components()\n  .optional\n  .authenticator; f(&state.components().health); node.users.x()";
     let paths: Vec<String> = types_of_used_components(code).iter().map(|path| path.join("::")).collect();
-    assert_eq!(paths, ["modules::backup::Shipping", "readiness::Health", "modules::feeds::Feeds"]);
+    assert_eq!(paths, ["api::Authenticator", "readiness::Health", "users::Users"]);
 }
 
 #[test]

@@ -1,30 +1,33 @@
 //! Installs the triggers of the application's change feeds. A member serves only once they exist, so
 //! that no change is missed.
 
-use std::sync::Arc;
+use futures_util::future::BoxFuture;
 
-use super::{Replica, Standing, Upgrades, WaitsForUpgrade};
-use crate::db::{self, AsInternal, Consistency, Level, Upgrade, level};
-use crate::modules::feeds::removal_of_triggers;
+use super::{Standing, Upgrades, WaitsForUpgrade};
+use crate::db::{self, AsInternal, Consistency, Database, Level, Upgrade, level};
 use crate::supervisor::Task;
 
-/// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
-/// their triggers after each schema change.
-pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>, task: Arc<Task>) {
-    if upgrades.feeds.is_empty() {
-        return;
-    }
-    let kept = async {
-        upgrades.wait_for(Replica::Connected).await;
-        tokio::select! {
-            ended = upgrades.feeds.run(&upgrades.migrated_db) => ended,
-            ended = upgrades.follow_schema(&task) => ended,
-        }
-    };
-    if let Err(error) = kept.await {
-        tracing::debug!(%error, "the feeds are closed");
-    }
+/// The triggers that must fit the application's tables at each level of the cluster.
+pub(crate) trait Triggers: Send + Sync {
+    /// Whether this replica has all triggers.
+    fn are_made<'a>(&'a self, database: &'a Database, cluster: &'a Level) -> BoxFuture<'a, Result<bool, db::Error>>;
+
+    /// Makes the tables and triggers that are missing.
+    fn make<'a>(&'a self, database: &'a Database, cluster: &'a Level) -> BoxFuture<'a, Result<(), db::Error>>;
+
+    /// Whether an upgrade between these levels changes the form of the triggers.
+    fn changes_form(&self, from: &Level, to: &Level) -> bool;
+
+    /// The statements that create the triggers for the tables as these SQL scripts leave them; `None` if no triggers
+    /// are needed, or if the scripts alone do not determine them.
+    fn triggers_after<'a>(&'a self, database: &'a Database, texts: Vec<String>, cluster: &'a Level) -> Script<'a>;
+
+    /// The statements that drop a table's triggers, if they made a schema migration fail: SQLite cannot drop a column
+    /// that a trigger names. The history restarts when the triggers are recreated.
+    fn removal_of_triggers<'a>(&'a self, database: &'a Database, error: &'a db::Error) -> Script<'a>;
 }
+
+pub(crate) type Script<'a> = BoxFuture<'a, Result<Option<String>, db::Error>>;
 
 impl Upgrades {
     /// Whether the cluster has all schema migrations of this application and its modules. Until then
@@ -39,7 +42,7 @@ impl Upgrades {
         if !self.has_application_schema(cluster) {
             return Ok(None);
         }
-        let error = match self.feeds.are_made(&self.app_db, cluster).await {
+        let error = match self.triggers.are_made(&self.app_db, cluster).await {
             Ok(true) => return Ok(None),
             Ok(false) => None,
             Err(db::Error::Other { message, .. }) => Some(message),
@@ -64,7 +67,7 @@ impl Upgrades {
         if !self.has_application_schema(&cluster) || cluster.is_behind(&self.serves_since) {
             return Ok(false);
         }
-        self.feeds.make(&self.app_db, &cluster).await.map(|()| true)
+        self.triggers.make(&self.app_db, &cluster).await.map(|()| true)
     }
 
     /// Applies an upgrade while the application may write. Its log entry also drops the feed triggers that would block
@@ -72,7 +75,7 @@ impl Upgrades {
     pub(super) async fn upgrade_with_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
         let reached = upgrade.from.highest(&upgrade.to);
         let changes_triggers =
-            !self.has_application_schema(&upgrade.from) || self.feeds.changes_form(&upgrade.from, &reached);
+            !self.has_application_schema(&upgrade.from) || self.triggers.changes_form(&upgrade.from, &reached);
         let mut plans_triggers = self.has_application_schema(&reached) && changes_triggers;
         let mut first = String::new();
         loop {
@@ -80,7 +83,7 @@ impl Upgrades {
             if plans_triggers {
                 let texts =
                     self.system_db.internal().application_texts(Upgrade { first: &first, ..upgrade.clone() }).await?;
-                let triggers = self.feeds.triggers_after(&self.app_db, texts, &reached).await?;
+                let triggers = self.triggers.triggers_after(&self.app_db, texts, &reached).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }
             let attempt = Upgrade { first: &first, finally: &finally, ..upgrade.clone() };
@@ -88,7 +91,7 @@ impl Upgrades {
                 Ok(is_applied) => return Ok(is_applied),
                 Err(error) => error,
             };
-            match removal_of_triggers(&self.app_db, &error).await? {
+            match self.triggers.removal_of_triggers(&self.app_db, &error).await? {
                 Some(removal) if !first.contains(&removal) => first.push_str(&removal),
                 // A function migration may have changed the tables. In that case the members create the triggers later.
                 _ if finally != upgrade.finally && matches!(error, db::Error::Constraint { .. }) => {
@@ -100,7 +103,7 @@ impl Upgrades {
     }
 
     /// Recreates the triggers when SQL outside the schema migrations has altered a table.
-    async fn follow_schema(&self, task: &Task) -> Result<(), db::Error> {
+    pub async fn follow_schema(&self, task: &Task) -> Result<(), db::Error> {
         // A watch on no tables wakes only for schema changes.
         let mut watch = self.system_db.watch_rows([""; 0]);
         loop {

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use microcluster_client::{RestoreOptions, RestoreReport};
 use percent_encoding::percent_decode_str;
@@ -15,7 +16,7 @@ use super::checksummed_archive::ArchiveError;
 use super::early_unpack::Source;
 use super::file_version::FileVersion;
 use super::import_watch::note_import;
-use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
+use super::restore::{RestoreError, Restores, Takeover, Versioning, restore, restore_file};
 use super::restore_source::SourceError;
 use crate::node::Node;
 use crate::state::{InitError, InitialRestore, State};
@@ -44,13 +45,13 @@ impl Import {
     }
 
     /// Restores the file, and waits for its missing migrations.
-    pub async fn run(&self, state: &State, node: &Node) -> Result<(), RestoreError> {
+    pub async fn run(&self, restores: &Restores, state: &State, node: &Node) -> Result<(), RestoreError> {
         let from = self.path().map_err(RestoreError::Copy)?;
         let file = from.display().to_string();
         note_import(state, &from).await;
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
         let versioning = Versioning { version: Some(self.version.clone()), ..Versioning::default() };
-        let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
+        let report = restore_file(restores, state, node, Takeover::Nothing, versioning, copy).await?;
         node.upgrades.finish_import().await?.map_err(|reason| RestoreError::Migration { reason })?;
         for warning in report.warnings.iter().chain(&node.membership.sync_machines().await.err()) {
             tracing::warn!(%file, warning, "the imported file has a problem");
@@ -62,6 +63,7 @@ impl Import {
 
 /// The upload of `init --restore`, from the start of the bootstrap until its database is ready.
 pub(crate) struct PendingRestore {
+    restores: Arc<Restores>,
     source: Source,
     pub options: RestoreOptions,
     report: oneshot::Sender<RestoreReport>,
@@ -69,11 +71,15 @@ pub(crate) struct PendingRestore {
 
 impl PendingRestore {
     /// Fails if the upload is a corrupt backup.
-    pub async fn receive(state: &State, upload: InitialRestore) -> Result<PendingRestore, RestoreError> {
+    pub async fn receive(
+        restores: Arc<Restores>,
+        state: &State,
+        upload: InitialRestore,
+    ) -> Result<PendingRestore, RestoreError> {
         let InitialRestore { source, options, report } = upload;
         let dir = state.dir().clone();
         match blocking("restore file", move || Source::unpack_early(source, &dir)).await? {
-            Ok(source) => Ok(PendingRestore { source, options, report }),
+            Ok(source) => Ok(PendingRestore { restores, source, options, report }),
             Err(SourceError::Archive(ArchiveError::Write(error))) => Err(RestoreError::Storage(error)),
             Err(error) => Err(error.into()),
         }
@@ -81,7 +87,7 @@ impl PendingRestore {
 
     /// Restores the upload, and waits for its missing migrations.
     pub async fn run(self, state: &State, node: &Node) -> Result<(), RestoreError> {
-        let report = restore(state, node, self.source, self.options).await?;
+        let report = restore(&self.restores, state, node, self.source, self.options).await?;
         node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
         node.users.refresh().await?;
         super::record_restore(node, &report).await;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Import;
 use crate::state::State;
 use crate::state_dir::{MODE_PUBLIC, write_file};
 use crate::state_files;
@@ -17,8 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Watches the file on every member: on one that has joined, a library would create it.
-pub(crate) async fn watch_imported_file(state: State, task: Arc<Task>) {
-    let Some(import) = &state.components().optional.import else { return };
+pub(crate) async fn watch_imported_file(import: Option<Arc<Import>>, state: State, task: Arc<Task>) {
+    let Some(import) = import else { return };
     if let Ok(file) = import.path() {
         task.repeat(ImportWatch { state, file, is_unchanged: true }).await;
     }

@@ -4,6 +4,7 @@ use microcluster_client::{EventKind, RestoreReport, Timestamp};
 
 use crate::db::{self, Consistency};
 use crate::membership::tables::settings;
+use crate::modules::feeds::events::Events;
 use crate::node::Node;
 
 /// A row in the settings of the cluster, which a restore does not copy.
@@ -15,7 +16,7 @@ pub(crate) async fn record_restore(node: &Node, report: &RestoreReport) {
     if let Err(error) = node.system_db.execute(settings::PUT, (ROW, made_at)).await {
         tracing::warn!(%error, "cannot record the restore, so `status` may report its writes as missing");
     }
-    node.events.record(EventKind::Restore, &node.now().to_string()).await;
+    Events::on(node).record(EventKind::Restore, &node.now().to_string()).await;
 }
 
 /// The time of the backup that the last restore has installed. `None` if that was no backup, or an undo.

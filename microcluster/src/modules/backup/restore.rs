@@ -36,6 +36,8 @@ use super::cluster_identity::ClusterIdentity;
 use super::early_unpack::Source;
 use super::file_version::FileVersion;
 use super::restore_source::SourceError;
+use super::{FileVersionSetting, Import};
+use crate::application::{Application, Credentials};
 use crate::db::{
     self, ApplicationFileError, AsInternal, Consistency, Counter, Level, PreparedFile, RestoreEpoch, RestoreParameters,
     SnapshotError, SqlFileError, Statement, Value, keep_application_tables_after, level,
@@ -44,6 +46,7 @@ use crate::error::{Chain, Error};
 use crate::membership::tables::migrations::MigrationRecord;
 use crate::membership::tables::pending_jumps::PendingJump;
 use crate::membership::tables::{machines, schema, settings, skipped_writes};
+use crate::modules::feeds::Feeds;
 use crate::modules::jobs::last_successes;
 use crate::node::Node;
 use crate::repair::storage_probe::storage_fault;
@@ -57,7 +60,6 @@ use revived_access::AccessRows;
 use schema_compatibility::{adopt_tables, check_recorded_version, schema_versions};
 use topology::Topology;
 
-pub(crate) use credentials::{AccessQuery, CredentialTable, Credentials};
 pub(crate) use undo::restore_replaced;
 
 /// The tables with the users, and with the certificate by which they recognise the cluster.
@@ -83,6 +85,11 @@ pub(crate) struct Restores {
     /// The application's counters.
     counters: Vec<Counter>,
     credentials: Arc<Credentials>,
+    feeds: Arc<Feeds>,
+    /// The file that a bootstrap imports.
+    pub import: Option<Arc<Import>>,
+    /// Finds the schema version of a restored file.
+    file_version: Option<FileVersion>,
     /// Held during a restore, because each needs disk space for a whole database.
     running: Mutex<()>,
 }
@@ -164,8 +171,16 @@ pub(super) struct Versioning {
 }
 
 impl Restores {
-    pub fn new(counters: Vec<Counter>, credentials: Credentials) -> Restores {
-        Restores { counters, credentials: Arc::new(credentials), running: Mutex::default() }
+    pub fn new(application: &Application, feeds: Arc<Feeds>) -> Restores {
+        let Application { root, credentials, .. } = application;
+        Restores {
+            counters: root.counters.clone(),
+            credentials: Arc::new(credentials.clone()),
+            feeds,
+            import: root.values.find(),
+            file_version: root.values.find::<FileVersionSetting>().map(|setting| setting.0.clone()),
+            running: Mutex::default(),
+        }
     }
 
     fn start(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
@@ -177,17 +192,18 @@ impl Restores {
 /// script. With its users, a backup also brings its cluster certificate and the modules' credentials. If the migrations
 /// that a file or script lacks fail, the restore is rolled back.
 pub(crate) async fn restore(
+    restores: &Restores,
     state: &State,
     node: &Node,
     source: Source,
     options: RestoreOptions,
 ) -> Result<RestoreReport, RestoreError> {
-    let _running = state.components().restores.start()?;
+    let _running = restores.start()?;
     let RestoreOptions { with_users, schema_version: version, accepted_changes, .. } = options;
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
     let versioning = Versioning {
         stated_version: version,
-        version: state.components().optional.file_version.clone(),
+        version: restores.file_version.clone(),
         accepted_changes,
         accepts_access: options.accepts_access,
         accepts_definitions: options.accepts_definitions,
@@ -202,8 +218,9 @@ pub(crate) async fn restore(
     };
     // The error of an earlier migration would be mistaken for that of this file.
     let was_stuck = node.upgrades.is_stuck();
-    let report = restore_file(state, node, takeover, versioning, fill).await?;
-    let migrated = if report.is_upgrading && !was_stuck { migrate(state, node, report).await } else { Ok(report) };
+    let report = restore_file(restores, state, node, takeover, versioning, fill).await?;
+    let migrated =
+        if report.is_upgrading && !was_stuck { migrate(restores, state, node, report).await } else { Ok(report) };
     let db = node.system_db.clone();
     // Otherwise the next start removes it.
     let _ = blocking("replaced tables", move || db.internal().forget_earlier()).await;
@@ -213,13 +230,18 @@ pub(crate) async fn restore(
 }
 
 /// Waits for the missing migrations of a restore. Fails only after it has rolled the restore back.
-async fn migrate(state: &State, node: &Node, mut report: RestoreReport) -> Result<RestoreReport, RestoreError> {
+async fn migrate(
+    restores: &Restores,
+    state: &State,
+    node: &Node,
+    mut report: RestoreReport,
+) -> Result<RestoreReport, RestoreError> {
     let Ok(Ok(Err(reason))) = tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await else {
         return Ok(report);
     };
     // A backup stays, because its rows are hard to correct anywhere else.
     if report.is_kept && report.schema_version.is_some() {
-        match undo::roll_back(state, node).await {
+        match undo::roll_back(restores, state, node).await {
             Ok(()) => {
                 // Until this member has compared the versions again, it rejects requests.
                 node.upgrades.refresh().await?;
@@ -249,13 +271,13 @@ pub(super) fn prepare(
 
 /// Replaces the application's tables with those of the SQLite file that `fill` writes. No other restore may be running.
 pub(super) async fn restore_file(
+    restores: &Restores,
     state: &State,
     node: &Node,
     takeover: Takeover,
     versioning: Versioning,
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
-    let restores = &state.components().restores;
     let is_bootstrap = state.member().is_err();
     let replaced = replace_tables(node, restores, takeover, is_bootstrap, versioning, Box::new(fill)).await;
     if takeover == Takeover::Users {
@@ -366,7 +388,8 @@ async fn replace_tables(
         // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
         None => {
-            let (found, doubts) = adopt_tables(node, file.path(), cluster, dump.as_ref(), versioning).await?;
+            let (found, doubts) =
+                adopt_tables(node, &restores.feeds, file.path(), cluster, dump.as_ref(), versioning).await?;
             if let Some(doubts) = doubts {
                 warnings.splice(of_file, doubts);
             }
@@ -409,7 +432,7 @@ async fn replace_tables(
         Origin::Other if backup.is_some() || is_others_dump => Clients::Inherited,
         Origin::Other | Origin::OwnPast => Clients::Own,
     };
-    let counters = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
+    let counters = restores.counters.iter().cloned().chain(restores.feeds.counters()).collect();
     let numbers = Numbers { counters, pending, clients, is_upgrading, accepts_repeats };
     let numbers::Plan { counters, statements, doubts } = numbers.plan(node, file.path()).await?;
     warnings.extend(doubts);

@@ -21,7 +21,8 @@ use crate::api::core_action::{Chapter, Route, Success, core_action, get, post};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::error::{Chain, Error, Result};
-use crate::modules::backup::{self, BackupPhase, HashOn, Shipping, Source};
+use crate::modules::backup::{self, BackupPhase, Backups, HashOn, Shipping, Source};
+use crate::modules::feeds::events::Events;
 use crate::state::State;
 
 /// How many chunks of an upload may wait for the restore.
@@ -110,7 +111,7 @@ async fn backup_take(state: State, flags: Flags, Extension(context): Extension<R
         match written.await {
             Ok(()) => {
                 tracing::info!("sent a backup to a client");
-                node.events.record(EventKind::Backup, &made_at).await;
+                Events::on(&node).record(EventKind::Backup, &made_at).await;
             }
             Err(e) => tracing::warn!(error = %Chain(&e), "backup transfer was interrupted"),
         }
@@ -124,29 +125,34 @@ async fn backup_take(state: State, flags: Flags, Extension(context): Extension<R
     Ok(response)
 }
 
-async fn backup_flush(state: State) -> Result<ApiResponse<BucketStatus>> {
+async fn backup_flush(state: State, backups: Extension<Arc<Backups>>) -> Result<ApiResponse<BucketStatus>> {
     let node = state.node()?;
-    shipping(&state)?.flush(&node).await.map(ApiResponse)
+    shipping(&backups)?.flush(&node).await.map(ApiResponse)
 }
 
-async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>> {
+async fn backup_take_over(state: State, backups: Extension<Arc<Backups>>) -> Result<ApiResponse<BucketStatus>> {
     let node = state.node()?;
-    shipping(&state)?.take_over(&node).await.map(ApiResponse)
+    shipping(&backups)?.take_over(&node).await.map(ApiResponse)
 }
 
-fn shipping(state: &State) -> Result<Arc<Shipping>> {
+fn shipping(backups: &Backups) -> Result<&Shipping> {
     let missing = || Error::conflict("the leader has no S3 bucket; start all members with --backup-to");
-    state.components().optional.shipping.clone().ok_or_else(missing)
+    backups.shipping.as_ref().ok_or_else(missing)
 }
 
 /// The body is a backup, an SQLite file, or an SQL script. `users=1` also restores a backup's users, and the
 /// certificate by which they recognise the cluster. `replaced=1` without a body brings back the tables that the last
 /// restore on this member replaced.
-async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
+async fn backup_restore(
+    state: State,
+    backups: Extension<Arc<Backups>>,
+    flags: Flags,
+    request: Request,
+) -> Result<ApiResponse<RestoreReport>> {
     let node = state.node()?;
     let options = restore_options(&flags)?;
     if flags.has("replaced") {
-        let restored = backup::restore_replaced(&state, &node, options).await?;
+        let restored = backup::restore_replaced(&backups.restores, &state, &node, options).await?;
         backup::record_restore(&node, &restored).await;
         return Ok(ApiResponse(restored));
     }
@@ -157,7 +163,7 @@ async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<
         return Err(Error::bad_request("only a bootstrap runs a hook; restore without before_hook"));
     }
     let (upload, send) = Upload::of(Bytes::new(), request.into_body().into_data_stream());
-    let restore = backup::restore(&state, &node, Source::Stream(Box::new(upload)), options);
+    let restore = backup::restore(&backups.restores, &state, &node, Source::Stream(Box::new(upload)), options);
     let ((), restored) = tokio::join!(send.map(drop), restore);
     let restored = restored?;
     backup::record_restore(&node, &restored).await;
@@ -225,8 +231,8 @@ impl Read for Upload {
 }
 
 /// Whether this member is taking a scheduled backup. Other members wait for their turn.
-async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
-    ApiResponse(state.components().backups.phase())
+async fn backup_phase_show(backups: Extension<Arc<Backups>>) -> ApiResponse<BackupPhase> {
+    ApiResponse(backups.local.phase())
 }
 
 #[cfg(test)]

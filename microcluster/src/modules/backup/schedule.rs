@@ -15,7 +15,6 @@ use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::HashOn;
 use super::atomic_file::NewFile;
 use super::cluster_identity::{ClusterIdentity, first_term};
 use super::create::{CreateError, check_source, take};
@@ -25,10 +24,13 @@ use super::disk_space::Bounded;
 use super::file_retention::{BackupFiles, FolderError, Lineage};
 use super::mounts::is_in_private_tmp;
 use super::schedule_lock::{BackupPhase, ScheduleLock};
+use super::{Backups, HashOn};
 use crate::config::BackupSchedule;
 use crate::db::{self, AsInternal, DiskSpace, Need, Shortage, SnapshotError, check_space};
 use crate::error::Chain;
 use crate::membership::upgrade::Replica;
+use crate::module::NodeContext;
+use crate::modules::feeds::events::Events;
 use crate::node::Node;
 use crate::state::State;
 use crate::state_files;
@@ -46,7 +48,7 @@ const RECORD: &str = state_files::LAST_BACKUP;
 
 /// The state of this member's scheduled backups.
 #[derive(Debug)]
-pub(crate) struct Backups {
+pub(crate) struct LocalBackups {
     lock: ScheduleLock,
     thread: DirectoryThread,
     check: DirectoryCheck,
@@ -103,9 +105,9 @@ enum MakeError {
     Thread(#[from] io::Error),
 }
 
-impl Default for Backups {
-    fn default() -> Backups {
-        Backups {
+impl Default for LocalBackups {
+    fn default() -> LocalBackups {
+        LocalBackups {
             lock: ScheduleLock::default(),
             thread: DirectoryThread::default(),
             check: DirectoryCheck::default(),
@@ -115,7 +117,7 @@ impl Default for Backups {
     }
 }
 
-impl Backups {
+impl LocalBackups {
     /// Checks that the newest backup is still there, and returns the status. `None` without scheduled backups.
     pub async fn status(&self, state: &State) -> Option<BackupStatus> {
         let LastTry { files, known, .. } = self.last.lock().clone();
@@ -175,30 +177,35 @@ fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timest
 }
 
 /// Makes a backup whenever one is due, until the member stops.
-pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>, task: Arc<Task>) {
+pub(crate) async fn run_backup_schedule(
+    backups: Arc<Backups>,
+    NodeContext { state, node, .. }: NodeContext,
+    task: Arc<Task>,
+) {
     node.upgrades.wait_for(Replica::CaughtUp).await;
     tokio::select! {
-        () = make_all(&state, &node, &task) => {}
-        () = ship(&state, &node) => {}
+        () = make_all(&backups.local, &state, &node, &task) => {}
+        () = ship(&backups, &state, &node) => {}
     }
 }
 
 /// Runs the backups to a bucket, if the daemon has one. Never returns.
-async fn ship(state: &State, node: &Node) {
-    match &state.components().optional.shipping {
+async fn ship(backups: &Backups, state: &State, node: &Node) {
+    match &backups.shipping {
         Some(shipping) => shipping.ship_log(state, node).await,
         None => std::future::pending().await,
     }
 }
 
-async fn make_all(state: &State, node: &Node, task: &Task) {
+async fn make_all(backups: &LocalBackups, state: &State, node: &Node, task: &Task) {
     if let Err(e) = node.system_db.internal().forget_unreplaced() {
         tracing::debug!(error = %e, "cannot remove the files of an interrupted restore");
     }
-    task.repeat(ScheduledBackups { state, node, pause: PAUSE_MAX }).await;
+    task.repeat(ScheduledBackups { backups, state, node, pause: PAUSE_MAX }).await;
 }
 
 struct ScheduledBackups<'a> {
+    backups: &'a LocalBackups,
     state: &'a State,
     node: &'a Node,
     pause: Duration,
@@ -219,7 +226,7 @@ impl Periodic for ScheduledBackups<'_> {
             Err(e) => Attempt::Failed(format!("cannot remove the files of old restores: {}", Chain(&e))),
         };
         if let Some(schedule) = &state.settings().backups {
-            self.pause = make_due(state, node, schedule, &state.components().backups).await;
+            self.pause = make_due(state, node, schedule, self.backups).await;
         }
         cleanup
     }
@@ -278,7 +285,7 @@ fn forget_replaced(node: &Node) -> io::Result<bool> {
 }
 
 /// Makes a backup if one is due, and returns how long to wait.
-async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups: &Backups) -> Duration {
+async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups: &LocalBackups) -> Duration {
     let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join(state_files::BACKUPS));
     let lineage = Lineage {
         owner: ClusterIdentity::local(node).await.map(|identity| identity.to_string()),
@@ -310,14 +317,14 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     }
     let made = {
         let _guard = backups.lock.take(node).await;
-        make(state, node, &mut files, schedule.kept).await
+        make(&backups.thread, state, node, &mut files, schedule.kept).await
     };
     match made {
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
             let known = Some(Contents { newest: Some(made_at), ..contents });
             *backups.last.lock() = LastTry { scan, known, error: None, files: Some(files), fault: None };
-            node.events.record(EventKind::Backup, &made_at.to_string()).await;
+            Events::on(node).record(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
         Err(e) => {
@@ -364,6 +371,7 @@ impl Scan {
 }
 
 async fn make(
+    thread: &DirectoryThread,
     state: &State,
     node: &Node,
     files: &mut BackupFiles,
@@ -372,7 +380,7 @@ async fn make(
     check_source(node).await.map_err(MakeError::Take)?;
     let (database, now) = (state.dir().database().join(state_files::STATE), node.now());
     let bytes = node.system_db.internal().state_size().await?.bytes;
-    let (thread, dir, folder) = (&state.components().backups.thread, files.dir.clone(), files.clone());
+    let (dir, folder) = (files.dir.clone(), files.clone());
     let has_space = move |_: &Work| -> Result<Option<PathBuf>, MakeError> {
         folder.prepare()?;
         ensure_space(&folder, &database, bytes, kept, now)

@@ -18,27 +18,31 @@ use crate::membership::local::LocalMember;
 use crate::membership::tables::events::{NOW, TABLE};
 use crate::membership::tables::schema;
 use crate::modules::feeds::{Columns, FollowError, Follower, History, Kept};
+use crate::node::Node;
 use crate::supervisor::Task;
 
 /// The maximum number of events in a list.
 const LIST_MAX: u64 = 1_000;
 
-/// The event history of the cluster.
+/// The cluster's events in the database of one node.
 pub(crate) struct Events {
     local: Arc<LocalMember>,
     system_db: Database,
-    pub history: History<StoredEvent>,
 }
 
 impl Events {
-    pub fn new(local: Arc<LocalMember>) -> Events {
-        Events { system_db: local.system_db.clone(), local, history: history() }
+    pub fn on(node: &Node) -> Events {
+        Events { local: node.local.clone(), system_db: node.system_db.clone() }
     }
 
     /// Subscribes to the events after a sequence number, or to new events for `None`.
-    pub async fn subscribe(&self, after: Option<i64>) -> Result<Follower<StoredEvent>, Error> {
+    pub async fn subscribe(
+        &self,
+        history: &History<StoredEvent>,
+        after: Option<i64>,
+    ) -> Result<Follower<StoredEvent>, Error> {
         self.check_enabled()?;
-        self.history.follow(&self.system_db, after).await.map_err(|e: FollowError| e.into())
+        history.follow(&self.system_db, after).await.map_err(|e: FollowError| e.into())
     }
 
     /// The newest events, oldest first.
@@ -135,11 +139,11 @@ impl Events {
 }
 
 /// Reads the events for this member's subscribers, and records this member's leadership and divergence events.
-pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
+pub(crate) async fn run_event_log(events: Events, history: History<StoredEvent>, task: Arc<Task>) {
     let kept = async {
         let written = async { tokio::join!(events.record_leadership(), events.record_log_divergence(&task)).0 };
         tokio::select! {
-            ended = events.history.run(&events.system_db) => ended,
+            ended = history.run(&events.system_db) => ended,
             ended = written => ended,
         }
     };

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use microcluster_client::{Change, ChangeKind};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
@@ -21,10 +22,12 @@ use serde_json::value::RawValue;
 
 use super::history::{Columns, History};
 use super::retention::Kept;
-use super::type_erased::Histories;
+use crate::application::Application;
 use crate::db::{self, AsInternal, Consistency, Counter, Database, Level, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
+use crate::membership::upgrade::{Script, Triggers};
 use crate::mistakes::warn_once;
+use crate::module::Module;
 use schema_index::SchemaIndex;
 use selection::Selection;
 use trigger_plan::{check_tables, plan};
@@ -88,6 +91,23 @@ impl Feed {
     #[doc(alias = "retention")]
     pub fn kept(self, kept: Kept) -> Feed {
         Feed { kept, ..self }
+    }
+
+    fn history(&self, name: &str) -> History<FeedChange> {
+        let columns = Columns {
+            table: &format!("feed_{name}"),
+            number: "number",
+            time: "at",
+            carried: &["kind", "table_name", "key", "row"],
+        };
+        let Feed { tables, selection, kept } = self.clone();
+        let history = History::new(columns, kept, move |row| {
+            let mut read = FeedChange::read(row)?;
+            read.is_hidden = !tables.iter().any(|table| table.eq_ignore_ascii_case(&read.change.table));
+            selection.apply(&mut read.change);
+            Ok(read)
+        });
+        history.hiding(|change| change.is_hidden)
     }
 }
 
@@ -174,21 +194,33 @@ impl FeedChange {
     }
 }
 
-/// The feeds of one member.
-#[derive(Debug, Default)]
-pub(crate) struct Feeds(BTreeMap<String, OwnFeed>);
-
-#[derive(Debug)]
-struct OwnFeed {
-    tables: Vec<String>,
-    selection: Selection,
-    history: History<FeedChange>,
+/// # Change feeds
+impl Module {
+    /// Adds a change feed, like [`Builder::feed`](crate::Builder::feed). Feed names must be unique within a daemon.
+    pub fn feed(self, name: impl Into<String>, feed: impl Into<Feed>) -> Module {
+        self.declare(NamedFeed(name.into(), feed.into()))
+    }
 }
 
+#[derive(Clone)]
+struct NamedFeed(String, Feed);
+
+/// The feeds of a daemon, by name.
+#[derive(Debug)]
+pub(crate) struct Feeds(BTreeMap<String, Feed>);
+
 impl Feeds {
+    pub fn declared(application: &Application) -> Result<Feeds, String> {
+        let feeds: Vec<_> = application.declared().into_iter().map(|NamedFeed(name, feed)| (name, feed)).collect();
+        // In the order in which a new cluster applies them.
+        let migrations = application.root.schema.iter().chain(application.module_schemas.values().flatten());
+        Feeds::check(&feeds, &migrations.cloned().collect::<Vec<_>>())?;
+        Ok(Feeds(feeds.into_iter().collect()))
+    }
+
     /// Checks the feeds of an application before anything is opened. Their tables are checked too, if the schema is SQL
     /// alone.
-    pub fn check(feeds: &[(String, Feed)], schema: &[SchemaUpdate]) -> Result<(), String> {
+    fn check(feeds: &[(String, Feed)], schema: &[SchemaUpdate]) -> Result<(), String> {
         let mut names = BTreeSet::new();
         for (name, feed) in feeds {
             let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
@@ -214,43 +246,15 @@ impl Feeds {
         })
     }
 
-    pub fn new(feeds: &[(String, Feed)]) -> Feeds {
-        let feed_of = |(name, feed): &(String, Feed)| {
-            let columns = Columns {
-                table: &format!("feed_{name}"),
-                number: "number",
-                time: "at",
-                carried: &["kind", "table_name", "key", "row"],
-            };
-            let Feed { tables, selection, kept } = feed.clone();
-            let history = History::new(columns, kept, move |row| {
-                let mut read = FeedChange::read(row)?;
-                read.is_hidden = !tables.iter().any(|table| table.eq_ignore_ascii_case(&read.change.table));
-                selection.apply(&mut read.change);
-                Ok(read)
-            });
-            let history = history.hiding(|change| change.is_hidden);
-            (name.clone(), OwnFeed { tables: feed.tables.clone(), selection: feed.selection.clone(), history })
-        };
-        Feeds(feeds.iter().map(feed_of).collect())
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The history of a feed.
-    pub fn find(&self, name: &str) -> Result<&History<FeedChange>, Error> {
-        let missing =
-            || Error::internal(format!("the application has no feed {name:?}; declare it with Builder::feed"));
-        self.0.get(name).map(|feed| &feed.history).ok_or_else(missing)
+    /// A new history for each feed.
+    pub fn histories(&self) -> BTreeMap<String, History<FeedChange>> {
+        self.0.iter().map(|(name, feed)| (name.clone(), feed.history(name))).collect()
     }
 
     /// The numbers of all feeds.
     pub fn counters(&self) -> Vec<Counter> {
-        let counter =
-            |(name, feed): (&String, &OwnFeed)| feed.history.counter().into_internal().in_table(feed_table(name));
-        self.0.iter().map(counter).collect()
+        let histories = self.histories().into_iter();
+        histories.map(|(name, history)| history.counter().into_internal().in_table(feed_table(&name))).collect()
     }
 
     /// The names of the tables with the changes, in lower case.
@@ -258,26 +262,9 @@ impl Feeds {
         self.0.keys().map(|name| triggers::Names::new(name).changes.to_ascii_lowercase()).collect()
     }
 
-    /// Reads and shortens all feeds until the database is closed.
-    pub async fn run(&self, database: &Database) -> Result<(), db::Error> {
-        let mut histories = Histories::default();
-        self.0.values().for_each(|feed| histories.add(&feed.history));
-        histories.run(database).await
-    }
-
-    /// Whether this replica has the triggers of all feeds, for a cluster at this level.
-    pub async fn are_made(&self, database: &Database, cluster: &Level) -> Result<bool, db::Error> {
-        Ok(self.missing(database, cluster).await?.is_empty())
-    }
-
-    /// Whether an upgrade between these levels changes the form of the triggers.
-    pub fn changes_form(&self, from: &Level, to: &Level) -> bool {
-        !self.is_empty() && Form::of(from) != Form::of(to)
-    }
-
     /// Makes `database` reject a client's schema change after which a feed could not follow its tables.
     pub fn protect(&self, database: &Database) {
-        if self.is_empty() {
+        if self.0.is_empty() {
             return;
         }
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
@@ -286,26 +273,6 @@ impl Feeds {
             Some(format!("after this change, {error}. Make a change that it can follow, in one request"))
         });
         database.internal().set_schema_check(check);
-    }
-
-    /// Makes the tables and triggers that are missing.
-    pub async fn make(&self, database: &Database, cluster: &Level) -> Result<(), db::Error> {
-        for _ in 0..ATTEMPTS_MAX {
-            let missing = self.missing(database, cluster).await?;
-            if missing.is_empty() {
-                return self.warn_of_invalid_columns(database).await;
-            }
-            for text in missing {
-                match database.internal().script(text).await {
-                    // Another member was faster, or this replica is behind.
-                    Err(db::Error::Constraint { .. }) => {}
-                    made => drop(made?),
-                }
-            }
-            // The next look sees all of that.
-            database.linearize().await?;
-        }
-        Err(db::Error::Conflict { attempts: ATTEMPTS_MAX as u32 })
     }
 
     /// Warns of selected columns that do not exist. This covers the schemas that [`Feeds::check`] cannot build.
@@ -320,21 +287,6 @@ impl Feeds {
             Ok(())
         };
         database.read(Consistency::Local, check).await
-    }
-
-    /// The statements that create the triggers for the tables as these SQL scripts leave them; `None` if no triggers
-    /// are needed, or if the scripts alone do not determine them.
-    pub async fn triggers_after(
-        &self,
-        database: &Database,
-        texts: Vec<String>,
-        cluster: &Level,
-    ) -> Result<Option<String>, db::Error> {
-        let parts = texts.into_iter().map(Statement::new).collect();
-        let Some(Ok(Ok(plans))) = database.internal().try_on_schema(parts, self.plans(cluster)).await? else {
-            return Ok(None);
-        };
-        Ok((!plans.is_empty()).then(|| plans.join(";\n")))
     }
 
     /// Whether this replica has the table of a feed. A feed of a new release gets it with the upgrade.
@@ -362,6 +314,57 @@ impl Feeds {
     }
 }
 
+impl Triggers for Feeds {
+    fn are_made<'a>(&'a self, database: &'a Database, cluster: &'a Level) -> BoxFuture<'a, Result<bool, db::Error>> {
+        Box::pin(async move { Ok(self.missing(database, cluster).await?.is_empty()) })
+    }
+
+    fn make<'a>(&'a self, database: &'a Database, cluster: &'a Level) -> BoxFuture<'a, Result<(), db::Error>> {
+        Box::pin(async move {
+            for _ in 0..ATTEMPTS_MAX {
+                let missing = self.missing(database, cluster).await?;
+                if missing.is_empty() {
+                    return self.warn_of_invalid_columns(database).await;
+                }
+                for text in missing {
+                    match database.internal().script(text).await {
+                        // Another member was faster, or this replica is behind.
+                        Err(db::Error::Constraint { .. }) => {}
+                        made => drop(made?),
+                    }
+                }
+                // The next look sees all of that.
+                database.linearize().await?;
+            }
+            Err(db::Error::Conflict { attempts: ATTEMPTS_MAX as u32 })
+        })
+    }
+
+    fn changes_form(&self, from: &Level, to: &Level) -> bool {
+        !self.0.is_empty() && Form::of(from) != Form::of(to)
+    }
+
+    fn triggers_after<'a>(&'a self, database: &'a Database, texts: Vec<String>, cluster: &'a Level) -> Script<'a> {
+        Box::pin(async move {
+            let parts = texts.into_iter().map(Statement::new).collect();
+            let Some(Ok(Ok(plans))) = database.internal().try_on_schema(parts, self.plans(cluster)).await? else {
+                return Ok(None);
+            };
+            Ok((!plans.is_empty()).then(|| plans.join(";\n")))
+        })
+    }
+
+    fn removal_of_triggers<'a>(&'a self, database: &'a Database, error: &'a db::Error) -> Script<'a> {
+        Box::pin(async move {
+            let Some(prefix) = triggers_in_the_way(error) else { return Ok(None) };
+            let sql = "SELECT 'DROP TRIGGER IF EXISTS \"' || replace(name, '\"', '\"\"') || '\";' FROM sqlite_schema
+                       WHERE type = 'trigger' AND substr(name, 1, length(?1)) = ?1";
+            let removals = database.query(Consistency::Local, sql, (prefix,), |row| row.get::<_, String>(0)).await?;
+            Ok((!removals.is_empty()).then(|| removals.concat()))
+        })
+    }
+}
+
 type Plans = Result<Vec<String>, String>;
 
 /// An empty database with the schema of the application; `None` if only a cluster can have it.
@@ -370,16 +373,6 @@ pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
     connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_ATTACHED, 0).ok()?;
     schema.iter().try_for_each(|update| connection.execute_batch(update.internal().text()?).ok())?;
     Some(connection)
-}
-
-/// The statements that drop a table's triggers, if they made a schema migration fail: SQLite cannot drop a column that
-/// a trigger names. The history restarts when the triggers are recreated.
-pub(crate) async fn removal_of_triggers(database: &Database, error: &db::Error) -> Result<Option<String>, db::Error> {
-    let Some(prefix) = triggers_in_the_way(error) else { return Ok(None) };
-    let sql = "SELECT 'DROP TRIGGER IF EXISTS \"' || replace(name, '\"', '\"\"') || '\";' FROM sqlite_schema
-               WHERE type = 'trigger' AND substr(name, 1, length(?1)) = ?1";
-    let removals = database.query(Consistency::Local, sql, (prefix,), |row| row.get::<_, String>(0)).await?;
-    Ok((!removals.is_empty()).then(|| removals.concat()))
 }
 
 /// What the names of the triggers begin with that are in the way.

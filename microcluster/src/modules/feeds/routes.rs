@@ -1,5 +1,8 @@
 //! The handler for cluster events.
 
+use std::sync::Arc;
+
+use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -8,7 +11,8 @@ use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::error::Result;
-use crate::modules::feeds::events::StoredEvent;
+use crate::modules::feeds::events::{Events, StoredEvent};
+use crate::modules::feeds::readers::Readers;
 use crate::modules::feeds::server_sent_events::{ServerSent, begins_after, stream_events};
 use crate::state::State;
 
@@ -36,13 +40,19 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 /// Server-sent events, or with `?newest=` a list.
-async fn events_show(state: State, flags: Flags, headers: HeaderMap) -> Result<Response> {
+async fn events_show(
+    state: State,
+    Extension(readers): Extension<Arc<Readers>>,
+    flags: Flags,
+    headers: HeaderMap,
+) -> Result<Response> {
     let node = state.node()?;
+    let events = Events::on(&node);
     if let Some(count) = flags.number("newest")? {
-        return Ok(ApiResponse(node.events.newest(count).await?).into_response());
+        return Ok(ApiResponse(events.newest(count).await?).into_response());
     }
     let after = begins_after(&headers, flags.number("after")?)?;
-    Ok(stream_events(node.events.subscribe(after).await?))
+    Ok(stream_events(events.subscribe(&readers.on(&node).events, after).await?))
 }
 
 impl ServerSent for StoredEvent {

@@ -1,6 +1,5 @@
 //! The type-erased histories of an application and its modules, which the daemon runs.
 
-use std::fmt;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -8,7 +7,9 @@ use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::Semaphore;
 
 use super::history::{History, READERS_MAX};
+use crate::application::Application;
 use crate::db::{Database, Error};
+use crate::module::Module;
 
 /// Histories of any changes. Cheap to clone.
 #[derive(Clone, Default)]
@@ -34,13 +35,22 @@ impl<T: Send + Sync + 'static> Run for History<T> {
     }
 }
 
+/// # Histories
+impl Module {
+    /// Runs a history of the module's own table, like [`Builder::history`](crate::Builder::history).
+    pub fn history<T: Send + Sync + 'static>(self, history: &History<T>) -> Module {
+        self.counter(history.counter()).declare::<Arc<dyn Run>>(Arc::new(history.clone()))
+    }
+}
+
 impl Histories {
-    pub fn add<T: Send + Sync + 'static>(&mut self, history: &History<T>) {
-        self.0.push(Arc::new(history.clone()));
+    /// The histories of tables that the application and its modules write themselves.
+    pub fn declared(application: &Application) -> Histories {
+        Histories(application.declared())
     }
 
-    pub fn append(&mut self, mut others: Histories) {
-        self.0.append(&mut others.0);
+    pub fn add<T: Send + Sync + 'static>(&mut self, history: &History<T>) {
+        self.0.push(Arc::new(history.clone()));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -58,11 +68,5 @@ impl Histories {
         let runs: Vec<_> =
             self.0.iter().map(|history| history.run(database, &readers, start.clone().boxed())).collect();
         try_join_all(runs).await.map(|_| ())
-    }
-}
-
-impl fmt::Debug for Histories {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Histories").field(&self.0.len()).finish()
     }
 }

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{ClosedServer, DaemonStatus, Leader, MemberProbe, ProbeResult, UpgradeStatus};
 
+use super::Sources;
 use crate::api::caller::Caller;
 use crate::db::{AsInternal, Consistency, Duty, Fact, RaftState};
 use crate::error::{Chain, Error, Result};
 use crate::membership::tables::departures::Roster;
 use crate::membership::tables::machines;
 use crate::membership::upgrade::Replica;
+use crate::modules::feeds::events::Events;
 use crate::modules::health::diagnosis::COLLECTION_TIMEOUT;
 use crate::modules::jobs;
 use crate::modules::sql::activity::own_slow_writes;
@@ -30,7 +32,13 @@ pub(super) enum Tests {
     LinksAndWrite,
 }
 
-pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: Tests) -> MemberProbe {
+pub(super) async fn collect(
+    sources: &Sources,
+    state: &State,
+    node: &Node,
+    caller: &Caller,
+    tests: Tests,
+) -> MemberProbe {
     let (database, missing) = (node.system_db.internal(), MissingParts::default());
     let write = async {
         match tests {
@@ -51,7 +59,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: 
     let (write, connectivity, report, disk, credentials, certificates, divergence, near_limit, _) = tokio::join!(
         write,
         missing.collect("links", connectivity),
-        missing.collect("report", Box::pin(status(state, node))),
+        missing.collect("report", Box::pin(status(sources, state, node))),
         missing.collect("disk", async { Ok(node.disk_status().await) }),
         missing.collect("expiring_credentials", async { Ok(node.users.expiring_credentials().await? as u64) }),
         missing.collect("unusable_certificates", state.unusable_certificates(node)),
@@ -83,7 +91,7 @@ pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests: 
     record.steps = Some(steps(node, false).await);
     record.failed_hooks = node.known_members.failures.lock().clone();
     record.blocked_hook = node.hooks.runner.blocked();
-    record.settings = uniform_settings(state);
+    record.settings = uniform_settings(sources, state);
     record.rejected_settings.clone_from(&state.settings().rejected);
     record.renewal_error = node.certificates.renewal_error();
     record.certificate_mismatches = state.certificate_mismatches();
@@ -117,9 +125,9 @@ async fn check_application(state: &State, node: &Node) -> Result<()> {
 }
 
 /// The member's status, without slow writes.
-pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
+pub(super) async fn status(sources: &Sources, state: &State, node: &Node) -> Result<DaemonStatus> {
     let health = &state.components().health;
-    let backups = state.components().backups.status(state);
+    let backups = sources.backups.local.status(state);
     let ((quorum, condition), failed_checks, backups) =
         tokio::join!(node.quorum_and_condition(), health.failed_checks(state), backups);
     let raft = node.system_db.status();
@@ -141,7 +149,7 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
         validities.iter().filter_map(|it| Some((it.expiry.name.clone(), it.limited_by.clone()?))).collect();
     report.certificates_valid_from =
         validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
-    report.divergences = node.events.log_divergences().await?;
+    report.divergences = Events::on(node).log_divergences().await?;
     report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
     report.missed_recovery = node.liveness.missed_recovery().await?;
     report.unlisted_voters = node.liveness.unlisted_voters().await?;
@@ -173,9 +181,9 @@ pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonStatus> {
     report.untrusted_peers = node.liveness.untrusted_peers(state.settings().heartbeat_interval);
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = backups;
-    report.bucket = state.components().optional.shipping.as_ref().map(|shipping| shipping.status(node.now()));
-    report.failed_issuers = state.components().issuers.as_ref().map(|issuers| issuers.failures()).unwrap_or_default();
-    report.jobs = jobs::report(node, &state.components().job_progress).await?;
+    report.bucket = sources.backups.shipping.as_ref().map(|shipping| shipping.status(node.now()));
+    report.failed_issuers = sources.issuers.as_ref().map(|issuers| issuers.failures()).unwrap_or_default();
+    report.jobs = jobs::report(node, &sources.jobs.progress).await?;
     report.tasks = state.supervisor().report();
     Ok(report)
 }
@@ -191,14 +199,13 @@ fn state_name(state: &RaftState) -> &'static str {
 }
 
 /// The settings that must be equal on all members. The S3 backups compare theirs continuously.
-pub(super) fn uniform_settings(state: &State) -> BTreeMap<String, String> {
-    let issuers =
-        state.components().issuers.as_ref().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
+pub(super) fn uniform_settings(sources: &Sources, state: &State) -> BTreeMap<String, String> {
+    let issuers = sources.issuers.as_ref().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
     let mut settings = state.settings().uniform.clone();
     settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
     let flags = if crate::db::rounds_as_released() { "-ffp-contract=off" } else { "-ffp-contract=fast" };
     settings.insert("the CFLAGS of SQLite".to_owned(), flags.to_owned());
-    if let Some(issuers) = &state.components().issuers {
+    if let Some(issuers) = &sources.issuers {
         settings.insert("issuers with `require: {}`".to_owned(), issuers.open_to_all());
     }
     settings

@@ -1,13 +1,16 @@
 //! Handlers that gather evidence for health reports and bug reports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use http::HeaderMap;
 use microcluster_client::{DaemonStatus, MemberProbe, ProbeResult};
 use serde_json::{Value, json};
 
+use super::Sources;
 use super::record::{self, Tests, uniform_settings};
 use crate::api::caller::Caller;
 use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
@@ -16,6 +19,7 @@ use crate::api::extract::Flags;
 use crate::db::AsInternal;
 use crate::error::{Error, Result};
 use crate::membership::upgrade::Replica;
+use crate::modules::feeds::events::Events;
 use crate::modules::health::diagnosis::ProblemMetric;
 use crate::modules::sql::activity::slow_writes;
 use crate::node::Node;
@@ -73,21 +77,31 @@ pub(crate) fn routes() -> Vec<Route> {
     ])
 }
 
-async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonStatus>> {
+async fn status_show(
+    state: State,
+    sources: Extension<Arc<Sources>>,
+    caller: Caller,
+) -> Result<ApiResponse<DaemonStatus>> {
     let node = state.node()?;
-    let (report, slow_writes) = tokio::join!(record::status(&state, &node), slow_writes(&node, &caller));
+    let (report, slow_writes) = tokio::join!(record::status(&sources, &state, &node), slow_writes(&node, &caller));
     let mut report = report?;
     report.slow_writes = slow_writes;
     Ok(ApiResponse(report))
 }
 
-async fn probe_run(state: State, caller: Caller, flags: Flags, headers: HeaderMap) -> Result<ApiResponse<MemberProbe>> {
+async fn probe_run(
+    state: State,
+    sources: Extension<Arc<Sources>>,
+    caller: Caller,
+    flags: Flags,
+    headers: HeaderMap,
+) -> Result<ApiResponse<MemberProbe>> {
     let node = state.node()?;
     let tests_write = flags.boolean("write")?.unwrap_or(true);
     let is_for_scrape = headers.contains_key(ProblemMetric::SCRAPE_HEADER);
     let substitute = if tests_write && is_for_scrape { instead_of_test_write(&node).await } else { None };
     let tests = if tests_write && substitute.is_none() { Tests::LinksAndWrite } else { Tests::Links };
-    let mut record = record::collect(&state, &node, &caller, tests).await;
+    let mut record = record::collect(&sources, &state, &node, &caller, tests).await;
     record.write = substitute.unwrap_or(record.write);
     Ok(ApiResponse(record))
 }
@@ -104,7 +118,7 @@ async fn instead_of_test_write(node: &Node) -> Option<ProbeResult> {
 }
 
 /// Needs no quorum. Each field is named here, so that no secret is added by accident.
-async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>> {
+async fn debug_show(state: State, sources: Extension<Arc<Sources>>) -> Result<ApiResponse<BTreeMap<String, Value>>> {
     let (node, settings) = (state.node()?, state.settings());
     let text = |duration: Duration| format!("{duration:?}");
     let settings = json!({
@@ -122,11 +136,11 @@ async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>
         "allow_plain_http": settings.allow_plain_http,
         "backup_interval": settings.backups.as_ref().map(|schedule| text(schedule.interval)),
         "modules": settings.modules,
-        "uniform": uniform_settings(&state),
+        "uniform": uniform_settings(&sources, &state),
     });
     let or_error = |result: Result<Value, Error>| result.unwrap_or_else(|error| json!({"error": error.to_string()}));
     let cluster_settings = node.settings.get_local().await.map(|settings| json!(settings)).map_err(Error::from);
-    let events = node.events.newest_local().await.map(|events| json!(events));
+    let events = Events::on(&node).newest_local().await.map(|events| json!(events));
     let parts = [
         ("raft", node.system_db.internal().debug_state().await),
         ("settings", settings),

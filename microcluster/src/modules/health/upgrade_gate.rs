@@ -1,7 +1,11 @@
 //! The gate of a rolling upgrade: a member has finished its step once `status` finds no error in it.
 
+use std::sync::Arc;
+
+use axum::Extension;
 use microcluster_client::{Timestamp, UpgradeReport, UpgradeRequest};
 
+use super::Sources;
 use super::diagnosis::{self, Problem, Survey};
 use super::record::{self, Tests};
 use crate::api::caller::Caller;
@@ -34,11 +38,15 @@ pub(super) fn routes() -> Vec<Route> {
     ])
 }
 
-async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<UpgradeReport>> {
+async fn upgrade_show(
+    state: State,
+    sources: Extension<Arc<Sources>>,
+    caller: Caller,
+) -> Result<ApiResponse<UpgradeReport>> {
     let node = state.node()?;
     let mut report = node.upgrades.report().await?;
     if report.is_settled && report.error.is_none() {
-        Box::pin(check_member(&mut report, &state, &node, &caller)).await;
+        Box::pin(check_member(&mut report, &sources, &state, &node, &caller)).await;
     }
     add_running_requests(&mut report, &node, &caller).await;
     Ok(ApiResponse(report))
@@ -46,23 +54,24 @@ async fn upgrade_show(state: State, caller: Caller) -> Result<ApiResponse<Upgrad
 
 async fn upgrade_continue(
     state: State,
+    sources: Extension<Arc<Sources>>,
     caller: Caller,
     StrictBody(request): StrictBody<UpgradeRequest>,
 ) -> Result<ApiResponse<UpgradeReport>> {
     state.node()?.upgrades.skip_members(&request.without).await?;
-    upgrade_show(state, caller).await
+    upgrade_show(state, sources, caller).await
 }
 
 /// Adds this member's errors, and the work that has yet to show whether it fails.
-async fn check_member(report: &mut UpgradeReport, state: &State, node: &Node, caller: &Caller) {
+async fn check_member(report: &mut UpgradeReport, sources: &Sources, state: &State, node: &Node, caller: &Caller) {
     let is_waiting = node.upgrades.check(Replica::Serving).is_err();
     if is_waiting {
         report.untested.push("the member waits for the others, so its jobs and tasks have not run".to_owned());
     } else {
         // Before the record is collected, so that the record has the failure of each run that counts as finished.
-        state.components().member_jobs.add_unproven(report, node.upgrades.coming().is_some());
+        sources.jobs.member_jobs.add_unproven(report, node.upgrades.coming().is_some());
     }
-    let record = record::collect(state, node, caller, Tests::None).await;
+    let record = record::collect(sources, state, node, caller, Tests::None).await;
     let survey = Survey::of_record(node.name.clone(), node.address, record);
     for problem in diagnosis::of_contact(&survey, Timestamp::now()) {
         match problem {

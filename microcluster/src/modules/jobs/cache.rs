@@ -5,6 +5,7 @@ mod read;
 use std::any::{TypeId, type_name};
 use std::sync::Arc;
 
+use super::Jobs;
 use super::definition::{CacheKind, Job, JobKind};
 use super::member_job::MemberJob;
 use super::member_job_set::MemberJobs;
@@ -71,24 +72,24 @@ impl State {
         let missing = || {
             Error::internal(format!("there is no cache of type {}; declare it with Builder::cache", type_name::<T>()))
         };
-        let found = self.components().member_jobs.caches().find(|(_, kind)| kind.value_type == TypeId::of::<T>());
+        let jobs = self.built_in::<Jobs>();
+        let found = jobs.member_jobs.caches().find(|(_, kind)| kind.value_type == TypeId::of::<T>());
         let (cache, _) = found.ok_or_else(missing)?;
         let node = self.node()?;
         let database = self.database()?;
-        let value = cache.value(self, &node, consistency).await?;
+        let value = cache.value(&jobs.member_jobs, self, &node, consistency).await?;
         // The value may be newer than the state against which the request was authorized.
         database.internal().check_read_access().await?;
         value.downcast().map_err(|_| missing())
     }
-
-    /// The name of each cache, and whether it has been loaded since this member started.
-    pub(crate) fn cache_loads(&self) -> impl Iterator<Item = (&str, bool)> {
-        let caches = self.components().member_jobs.caches();
-        caches.map(|(cache, _)| (&*cache.job.name, cache.progress.borrow().value.is_some()))
-    }
 }
 
 impl MemberJobs {
+    /// The name of each cache, and whether it has been loaded since this member started.
+    pub fn cache_loads(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.caches().map(|(cache, _)| (&*cache.job.name, cache.progress.borrow().value.is_some()))
+    }
+
     fn caches(&self) -> impl Iterator<Item = (&MemberJob, CacheKind)> {
         self.all.iter().filter_map(|job| Some((&**job, job.job.cache()?)))
     }

@@ -2,7 +2,6 @@
 
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,12 +159,6 @@ impl Job {
     /// The presence group of the job, if it has one.
     pub fn presence_group(&self) -> Option<&str> {
         self.name.strip_prefix(ABSENCE_PREFIX).filter(|_| self.kind == JobKind::Absence)
-    }
-}
-
-impl fmt::Debug for Job {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Job").field("name", &self.name).field("kind", &self.kind).finish_non_exhaustive()
     }
 }
 

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::throttle::Throttle;
+use super::Jobs;
 use super::definition::{Job, JobKind};
 use super::execution::{Ended, run_once};
 use crate::aligned_timers::due;
@@ -128,13 +129,13 @@ impl MemberJob {
         self.progress.subscribe().wait_for(|progress| !progress.is_running).await.ok();
     }
 
-    pub async fn supervise(&self, state: &State, node: &Arc<Node>, task: &Task) {
+    pub async fn supervise(&self, jobs: &Jobs, state: &State, node: &Arc<Node>, task: &Task) {
         let _reset = ResetOnDrop(&self.progress);
         task.set_policy(RetryPolicy::strict(BACKOFF));
         if self.job.kind == JobKind::MemberTask {
             return member_task::keep_running(self, state, node, task).await;
         }
-        self.repeat(state, node, task).await;
+        self.repeat(jobs, state, node, task).await;
         // `on_stop` and the readers of a stale cache still get the last value.
         self.progress.send_modify(|progress| progress.is_outdated = true);
         std::future::pending().await
@@ -162,8 +163,7 @@ impl MemberJob {
     }
 
     /// Returns when a run is due while the node is draining.
-    async fn repeat(&self, state: &State, node: &Arc<Node>, task: &Task) {
-        let jobs = &state.components().member_jobs;
+    async fn repeat(&self, jobs: &Jobs, state: &State, node: &Arc<Node>, task: &Task) {
         let interval = self.job.interval();
         let is_cache = self.job.cache().is_some();
         let mut throttle = Throttle::new(is_cache);
@@ -206,13 +206,13 @@ impl MemberJob {
                 return;
             }
             if has_succeeded && follows_failure {
-                jobs.rerun_readers(self);
+                jobs.member_jobs.rerun_readers(self);
             }
             let changed = async {
                 if is_retriggered {
                     return;
                 }
-                let mut sources = node.app_db.internal().watch_rows_since(jobs.source_tables(self), index);
+                let mut sources = node.app_db.internal().watch_rows_since(jobs.member_jobs.source_tables(self), index);
                 tokio::select! {
                     // A write of the run may have returned before this replica has applied it.
                     changed = tables.changed() => is_retriggered = changed.is_ok_and(|index| index <= end_index),

@@ -7,6 +7,7 @@ use microcluster_client::UpgradeReport;
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use super::Jobs;
 use super::cache_contact::Contact;
 use super::cache_sources::Sources;
 use super::definition::{Job, JobKind};
@@ -28,20 +29,19 @@ pub(crate) struct MemberJobs {
 }
 
 /// Starts the member jobs. They stop with `node`, and start again with its successor after a rebuild or a move.
-pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) {
-    let jobs = &state.components().member_jobs.all;
-    for job in jobs {
+pub(crate) fn spawn_member_jobs(jobs: &Arc<Jobs>, state: &State, node: &Arc<Node>, tasks: &Tasks) {
+    for job in &jobs.member_jobs.all {
         let name = format!("{} {}", job.job.member_noun().unwrap_or("job"), job.job.name);
-        let context = (job.clone(), state.clone(), node.clone());
-        state.supervisor().spawn(tasks, &name, &context, |(job, state, node), task| async move {
+        let context = (jobs.clone(), job.clone(), state.clone(), node.clone());
+        state.supervisor().spawn(tasks, &name, &context, |(jobs, job, state, node), task| async move {
             let span = tracing::info_span!("job", job = &*job.job.name, member = node.name.as_str());
-            job.supervise(&state, &node, &task).instrument(span).await;
+            job.supervise(&jobs, &state, &node, &task).instrument(span).await;
         });
     }
-    if jobs.iter().any(|job| job.job.cache().is_some() && !job.job.allows_stale()) {
-        let context = (state.clone(), node.clone());
-        state.supervisor().spawn(tasks, "catch-up for caches", &context, |(state, node), _| async move {
-            state.components().member_jobs.contact.track(&node).await;
+    if jobs.member_jobs.all.iter().any(|job| job.job.cache().is_some() && !job.job.allows_stale()) {
+        let context = (jobs.clone(), node.clone());
+        state.supervisor().spawn(tasks, "catch-up for caches", &context, |(jobs, node), _| async move {
+            jobs.member_jobs.contact.track(&node).await;
         });
     }
 }

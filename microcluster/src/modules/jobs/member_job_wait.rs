@@ -7,6 +7,7 @@ use microcluster_client::Name;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::Jobs;
 use super::definition::JobKind;
 use super::member_job::{CURRENT_JOB, MemberJob, RunOutcome};
 use crate::db::{AsInternal, Consistency, ResponseTimeout};
@@ -83,13 +84,13 @@ impl State {
 }
 
 /// Waits for the run on this member, on behalf of another one.
-pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> Result<RunOutcome> {
-    wait_for_run(state, request, Waiter::OtherMember).await
+pub(crate) async fn wait_for_local_run(jobs: &Jobs, state: &State, request: &RunRequest) -> Result<RunOutcome> {
+    wait_for_run(jobs, state, request, Waiter::OtherMember).await
 }
 
-async fn wait_for_run(state: &State, request: &RunRequest, waiter: Waiter) -> Result<RunOutcome> {
+async fn wait_for_run(jobs: &Jobs, state: &State, request: &RunRequest, waiter: Waiter) -> Result<RunOutcome> {
     let node = state.node()?;
-    let jobs = &state.components().member_jobs.all;
+    let jobs = &jobs.member_jobs.all;
     let Some(job) = jobs.iter().find(|job| *job.job.name == request.job && job.job.kind != JobKind::MemberTask) else {
         return Err(request.no_such_job(&node.name));
     };
@@ -178,7 +179,7 @@ async fn full_members(node: &Node) -> Result<Vec<MemberRow>> {
 
 async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request: &RunRequest) -> Result<()> {
     let outcome = match member.id == node.id {
-        true => wait_for_run(state, request, Waiter::ThisMember).await?,
+        true => wait_for_run(&state.built_in::<Jobs>(), state, request, Waiter::ThisMember).await?,
         false => wait_for_remote_run(node, member, request).await?,
     };
     let Some(cause) = outcome.error else { return Ok(()) };

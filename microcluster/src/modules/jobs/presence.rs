@@ -15,7 +15,8 @@ use microcluster_client::internal::CallScope;
 
 use crate::db::{AsInternal, Consistency, Database};
 use crate::error::{Error, Result};
-use crate::modules::jobs::Job;
+use crate::modules::jobs::Jobs;
+use crate::modules::jobs::definition::Job;
 use crate::state::State;
 
 use absence_detection::{Handler, watch};
@@ -70,7 +71,10 @@ where
     let own_group: Arc<str> = group.into();
     Job::absence(group, move |state| {
         let (handler, group) = (handler.clone(), own_group.clone());
-        async move { watch(state, &group, &*handler).await }
+        async move {
+            let heartbeats = state.presence(&*group).memory()?;
+            watch(&heartbeats, state, &group, &*handler).await
+        }
     })
 }
 
@@ -173,7 +177,7 @@ impl Presence {
     }
 
     fn memory(&self) -> Result<Arc<RecentHeartbeats>> {
-        let heartbeats = &self.state.components().heartbeats;
+        let heartbeats = &self.state.built_in::<Jobs>().heartbeats;
         heartbeats.has_group(&self.group).then(|| heartbeats.clone()).ok_or_else(|| {
             Error::internal(format!(
                 "there is no presence group {:?}; declare it with Builder::on_absent or Builder::presence",

@@ -1,6 +1,5 @@
 //! The background task that makes this member the job runner, and cancels its jobs when another member takes over.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -12,9 +11,6 @@ use super::progress::{ask, of_deputies};
 use super::runner_election::{CHECK_INTERVAL, ElectionStep, LAST_RESORT_DELAY, RunnerLease, TABLE, last_resorts, step};
 use super::tenure::Tenure;
 use crate::db;
-use crate::node::Node;
-use crate::state::State;
-use crate::tasks::Tasks;
 
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -34,13 +30,12 @@ struct JobRunner {
 }
 
 /// Runs the jobs whenever this member is the job runner or a deputy, until its node drains.
-pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tasks: Tasks) {
+pub(crate) async fn run_jobs(jobs: Vec<Job>, host: JobHost) {
+    let (node, tasks) = (host.node.clone(), host.tasks.clone());
     tokio::select! {
         () = tasks.stopping() => return,
         may_start = node.phase.wait_for(JobKind::Continuous.phases()) => if !may_start { return },
     }
-    let progress = state.components().job_progress.clone();
-    let host = JobHost { state, node: node.clone(), progress, tasks: tasks.clone() };
     let mut runner = JobRunner { jobs, host, held: None, deputy: None, vacant_since: None };
     tokio::select! {
         // Everything ends with the tasks.

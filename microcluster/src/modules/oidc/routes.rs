@@ -1,10 +1,13 @@
 //! The handler that lists the issuers for single sign-on.
 
+use std::sync::Arc;
+
+use axum::Extension;
 use microcluster_client::Issuer;
 
+use super::Issuers;
 use crate::api::core_action::{Chapter, Route, RouteAccess, get};
 use crate::api::envelope::ApiResponse;
-use crate::state::State;
 
 pub(crate) fn routes() -> Vec<Route> {
     Chapter::Users.routes([get("/core/1.0/issuers", "List the OpenID Connect (OIDC) issuers", issuers_list)
@@ -13,6 +16,6 @@ pub(crate) fn routes() -> Vec<Route> {
         .details("Returns the settings that a client needs to obtain a token that this member accepts.")])
 }
 
-async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
-    ApiResponse(state.components().issuers.as_ref().map(|issuers| issuers.public()).unwrap_or_default())
+async fn issuers_list(Extension(issuers): Extension<Option<Arc<Issuers>>>) -> ApiResponse<Vec<Issuer>> {
+    ApiResponse(issuers.map(|issuers| issuers.public()).unwrap_or_default())
 }

@@ -98,7 +98,7 @@ fn each_flag_and_variable_overrides_only_its_own_field() {
 fn check_flags() {
     assert_applies(&[], application(), application());
     for (flag, value, change) in ROWS.iter().filter(|(flag, ..)| !["keep-vote", "allow-plain-http"].contains(flag)) {
-        assert_ne!(format!("{:?}", change(application())), format!("{:?}", application()), "{flag}");
+        assert_ne!(describe(&change(application())), describe(&application()), "{flag}");
         assert_applies(&[&format!("--{flag}={value}")], application(), change(application()));
     }
     let off = application().keep_vote(false).allow_plain_http(false);
@@ -223,11 +223,15 @@ fn options(flags: &[&str]) -> Options {
     Options::from_arg_matches(&command.try_get_matches_from(flags).unwrap()).unwrap()
 }
 
-/// A builder's debug output has all its settings, except the issuers.
+/// All settings of a builder, except the issuers.
+fn describe(builder: &Builder) -> String {
+    format!("{builder:#?}\n{:#?}", builder.current_bucket())
+}
+
 #[track_caller]
 fn assert_applies(flags: &[&str], application: Builder, expected: Builder) {
     let applied = options(flags).apply(application).unwrap();
-    let (applied, expected) = (format!("{applied:#?}"), format!("{expected:#?}"));
+    let (applied, expected) = (describe(&applied), describe(&expected));
     assert_eq!(
         applied.lines().zip(expected.lines()).find(|(applied, expected)| applied != expected),
         None,

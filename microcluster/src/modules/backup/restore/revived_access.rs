@@ -9,7 +9,7 @@ use microcluster_client::Fingerprint;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
-use super::credentials::AccessQuery;
+use crate::application::AccessQuery;
 use crate::db::Level;
 
 /// How many grants the error of a restore names.

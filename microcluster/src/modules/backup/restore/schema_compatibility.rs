@@ -12,7 +12,7 @@ use crate::db::{
     SchemaUpdate, adopt_definitions, level,
 };
 use crate::modules::backup::schema_inference::{Definitions, Objects, Versions, named_tables};
-use crate::modules::feeds::schema_alone;
+use crate::modules::feeds::{Feeds, schema_alone};
 use crate::node::Node;
 use crate::tasks::blocking;
 
@@ -59,6 +59,7 @@ struct ForeignTables {
 /// the file has changed, this also returns the warnings that now apply to it.
 pub(super) async fn adopt_tables(
     node: &Node,
+    feeds: &Feeds,
     file: PathBuf,
     cluster: Level,
     dump: Option<&DumpOrigin>,
@@ -70,7 +71,7 @@ pub(super) async fn adopt_tables(
         cluster,
         migrations: node.upgrades.external_schema.clone(),
         module_migrations: node.upgrades.module_schemas.clone(),
-        feeds: node.feeds.tables(),
+        feeds: feeds.tables(),
     };
     // A cluster without migrations says nothing about its tables, which any tool may have created.
     let recorded = tables.recorded.as_ref().map(|level| level.external).filter(|version| *version > 0);

@@ -6,10 +6,11 @@ use std::path::Path;
 use microcluster_client::{EventKind, RestoreOptions, RestoreReport};
 use rusqlite::Connection;
 
-use super::{RestoreError, Takeover, Versioning, restore_file};
+use super::{RestoreError, Restores, Takeover, Versioning, restore_file};
 use crate::db::{AsInternal, Consistency};
 use crate::error::Chain;
 use crate::membership::tables::schema;
+use crate::modules::feeds::events::Events;
 use crate::node::Node;
 use crate::state::State;
 use crate::tasks::blocking;
@@ -19,15 +20,23 @@ pub(super) const ROLLBACK: &str = "rollback of a failed restore";
 
 /// Brings back the tables that the cluster's last restore has replaced, if this member has run it.
 pub(crate) async fn restore_replaced(
+    restores: &Restores,
     state: &State,
     node: &Node,
     options: RestoreOptions,
 ) -> Result<RestoreReport, RestoreError> {
-    let _running = state.components().restores.start()?;
+    let _running = restores.start()?;
     let RestoreOptions { accepts_access, accepts_repeated_numbers, .. } = options;
-    match revert(state, node, Versioning { accepts_access, accepts_repeated_numbers, ..Versioning::default() }).await {
+    match revert(
+        restores,
+        state,
+        node,
+        Versioning { accepts_access, accepts_repeated_numbers, ..Versioning::default() },
+    )
+    .await
+    {
         Err(RestoreError::NothingReplaced { .. }) => {
-            let events = node.events.newest(u64::MAX).await.unwrap_or_default();
+            let events = Events::on(node).newest(u64::MAX).await.unwrap_or_default();
             let last = events.into_iter().rfind(|event| event.kind == EventKind::Restore);
             let hint = last.and_then(|event| event.member).map(|member| whereabouts(node, &member));
             Err(RestoreError::NothingReplaced { hint: hint.unwrap_or_default() })
@@ -37,10 +46,10 @@ pub(crate) async fn restore_replaced(
 }
 
 /// Reverts the running restore, and keeps the tables of the one before it again.
-pub(super) async fn roll_back(state: &State, node: &Node) -> Result<(), RestoreError> {
+pub(super) async fn roll_back(restores: &Restores, state: &State, node: &Node) -> Result<(), RestoreError> {
     let versioning =
         Versioning { accepts_access: true, accepts_repeated_numbers: true, is_rollback: true, ..Versioning::default() };
-    revert(state, node, versioning).await?;
+    revert(restores, state, node, versioning).await?;
     let db = node.system_db.clone();
     if let Ok(Err(error)) = blocking("replaced tables", move || db.internal().bring_back_earlier()).await {
         tracing::warn!(error = %Chain(&error), "cannot keep the tables that an earlier restore replaced");
@@ -48,7 +57,12 @@ pub(super) async fn roll_back(state: &State, node: &Node) -> Result<(), RestoreE
     Ok(())
 }
 
-async fn revert(state: &State, node: &Node, versioning: Versioning) -> Result<RestoreReport, RestoreError> {
+async fn revert(
+    restores: &Restores,
+    state: &State,
+    node: &Node,
+    versioning: Versioning,
+) -> Result<RestoreReport, RestoreError> {
     let db = node.system_db.clone();
     let last = db.read(Consistency::Linearizable, last_effective_restore).await?;
     let fill = move |path: &Path| {
@@ -59,7 +73,7 @@ async fn revert(state: &State, node: &Node, versioning: Versioning) -> Result<Re
             false => Err(RestoreError::NothingReplaced { hint: String::new() }),
         }
     };
-    restore_file(state, node, Takeover::Dropped, versioning, fill).await
+    restore_file(restores, state, node, Takeover::Dropped, versioning, fill).await
 }
 
 /// Says where the replaced tables are, if `member` has run the last restore.

@@ -12,6 +12,7 @@ use crate::db::{self, AsInternal, Consistency, level};
 use crate::modules::backup::HashOn;
 use crate::modules::backup::bucket::{Full, timestamp};
 use crate::modules::backup::create::{CreateError, check_source, take};
+use crate::modules::feeds::events::Events;
 use crate::repair::divergence_check;
 
 /// The longest time between two listings of the log.
@@ -121,7 +122,7 @@ impl Shipper<'_> {
         tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
         expectation.ledger.fulls.push(name);
         self.note_full((made_at.unix_seconds() + 1) * 1000);
-        self.node.events.record(EventKind::Backup, &made_at.to_string()).await;
+        Events::on(self.node).record(EventKind::Backup, &made_at.to_string()).await;
         Ok(())
     }
 

@@ -247,7 +247,7 @@ fn an_upsert_leaves_no_note() {
 fn the_triggers_change_their_form_with_the_level_of_the_cluster() {
     let db = Connection::open_in_memory().unwrap();
     db.execute_batch("CREATE TABLE t (a TEXT PRIMARY KEY)").unwrap();
-    let feeds = Feeds::new(&[("f".to_owned(), Feed::of(["t"]))]);
+    let feeds = Feeds([("f".to_owned(), Feed::of(["t"]))].into());
     let plans = |internal| feeds.plans(&Level { internal, ..Level::default() })(&db).unwrap().unwrap().concat();
     let earlier = plans(Level::FLOOR);
     assert!(earlier.contains("form 1 */") && !earlier.contains("UPDATE OF") && !earlier.contains(":rekey"));
@@ -345,7 +345,7 @@ fn checking_a_schema_is_linear_in_the_number_of_feeds() {
         let mut db = Connection::open_in_memory().unwrap();
         let tables: Vec<_> = (0..count).map(|number| (format!("f{number}"), vec![format!("t{number}")])).collect();
         (0..count).for_each(|number| db.execute_batch(&format!("CREATE TABLE t{number} (a UNIQUE)")).unwrap());
-        let feeds = Feeds::new(&Vec::from_iter(tables.iter().map(|(name, tables)| (name.clone(), Feed::of(tables)))));
+        let feeds = Feeds(tables.iter().map(|(name, tables)| (name.clone(), Feed::of(tables))).collect());
         let level = Level { internal: Level::EXACT_GUARDS, ..Level::default() };
         db.execute_batch(&feeds.plans(&level)(&db).unwrap().unwrap().join(";")).unwrap();
         let steps = Arc::new(AtomicUsize::new(0));

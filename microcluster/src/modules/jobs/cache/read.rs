@@ -36,14 +36,19 @@ struct Read<'a> {
 
 impl MemberJob {
     /// The value of this cache for the handler, job or hook that `state` belongs to.
-    pub(super) async fn value(&self, state: &State, node: &Node, consistency: Consistency) -> Result<LoadedValue> {
+    pub(super) async fn value(
+        &self,
+        jobs: &MemberJobs,
+        state: &State,
+        node: &Node,
+        consistency: Consistency,
+    ) -> Result<LoadedValue> {
         let is_local = consistency == Consistency::Local;
         let may_be_stale = is_local && self.job.allows_stale();
         if !may_be_stale && let Err(impairment) = node.replica_condition().check(Duty::Serve) {
             return Err(self.unavailable("may be wrong on this member; use another").caused_by(impairment.to_string()));
         }
-        let jobs = &state.components().member_jobs;
-        let freshness = if self.is_read_in_cycle(state) { Freshness::AnyValue } else { state.freshness() };
+        let freshness = if self.is_read_in_cycle(jobs, state) { Freshness::AnyValue } else { state.freshness() };
         let needs_contact = is_local && !may_be_stale;
         let mut read = Read { cache: self, jobs, node, index: 0, needs_contact, may_be_stale, is_urgent: true };
         match freshness {
@@ -67,10 +72,10 @@ impl MemberJob {
     }
 
     /// Notes the read of a member job or a load, and returns whether this cache depends on that load.
-    fn is_read_in_cycle(&self, state: &State) -> bool {
+    fn is_read_in_cycle(&self, jobs: &MemberJobs, state: &State) -> bool {
         let Some(reader) = state.watching_job() else { return false };
         let name = &self.job.name;
-        let is_cycle = state.components().member_jobs.sources.add(&reader.name, name);
+        let is_cycle = jobs.sources.add(&reader.name, name);
         if is_cycle && reader.name != *name {
             warn_once(format!(
                 "the caches {:?} and {name:?} read each other, so each gets the other's previous value; load the \

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use super::heartbeats::{PresenceQuery, PresenceReport, ROUTE};
+use super::heartbeats::{PresenceQuery, PresenceReport, ROUTE, RecentHeartbeats};
 use crate::aligned_timers::due;
 use crate::db::{AsInternal, Consistency, Database, Statement};
 use crate::error::{Error, Result};
@@ -32,6 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) type Handler = dyn Fn(State, String) -> BoxFuture<'static, Result<()>> + Send + Sync;
 
 struct Watcher<'a> {
+    heartbeats: &'a RecentHeartbeats,
     state: &'a State,
     db: Database,
     group: &'a str,
@@ -47,11 +48,11 @@ struct Deadline {
 
 /// Calls the handler for each name that is absent, until this member has to end its jobs. Returns the first error of
 /// the handler. The absent name stays in the table, so the next call handles it again.
-pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Result<()> {
+pub(crate) async fn watch(heartbeats: &RecentHeartbeats, state: State, group: &str, handler: &Handler) -> Result<()> {
     let db = state.database()?.internal().core();
     let mut changes = db.watch_rows(["core_cluster_presence"]);
     let cancellation = state.cancellation();
-    let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new() };
+    let mut watcher = Watcher { heartbeats, state: &state, db, group, deadlines: HashMap::new() };
     // At first ask for all names, to learn from the members which are there.
     let mut is_first = true;
     loop {
@@ -130,7 +131,7 @@ impl Watcher<'_> {
             }
         });
         let responses = join_all(queries).await;
-        let mut reports = vec![self.state.components().heartbeats.respond(&self.db, query).await];
+        let mut reports = vec![self.heartbeats.respond(&self.db, query).await];
         for (id, response) in responses {
             reports.push(response.unwrap_or_else(|error| {
                 tracing::debug!(member = id, %error, "cannot query a member for present names");

@@ -1,14 +1,17 @@
-//! The jobs, caches and presence groups of a module.
+//! The methods with which a module declares its jobs, caches and presence groups.
 
 use std::future::Future;
 use std::time::Duration;
 
-use super::Module;
+use super::cache::cache_job;
+use super::definition::{Job, JobKind};
+use super::presence::absence_job;
 use crate::error::Result;
-use crate::modules::jobs::presence::absence_job;
-use crate::modules::jobs::{Job, JobKind, cache_job};
+use crate::module::Module;
 use crate::state::State;
 
+/// # Jobs
+///
 /// All jobs and caches of a daemon need different names, and so do its presence groups.
 impl Module {
     /// Adds a periodic job that runs on one member at a time, like [`Builder::job`](crate::Builder::job).
@@ -17,7 +20,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Interval(interval), work))
+        self.declare(Job::new(name, JobKind::Interval(interval), work))
     }
 
     /// Adds a job whose schedule survives failovers, like [`Builder::persistent_job`](crate::Builder::persistent_job).
@@ -26,7 +29,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Persistent(interval), work))
+        self.declare(Job::new(name, JobKind::Persistent(interval), work))
     }
 
     /// Adds a long-running task on the job runner, like [`Builder::leader_task`](crate::Builder::leader_task).
@@ -35,7 +38,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Continuous, work))
+        self.declare(Job::new(name, JobKind::Continuous, work))
     }
 
     /// Adds a job that runs on every member, like [`Builder::member_job`](crate::Builder::member_job).
@@ -50,7 +53,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::Member(interval), work).watching(tables))
+        self.declare(Job::new(name, JobKind::Member(interval), work).watching(tables))
     }
 
     /// Adds a long-running task on every member, like [`Builder::member_task`](crate::Builder::member_task).
@@ -59,7 +62,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(Job::new(name, JobKind::MemberTask, work))
+        self.declare(Job::new(name, JobKind::MemberTask, work))
     }
 
     /// Adds a value that every member loads from tables, like [`Builder::cache`](crate::Builder::cache).
@@ -69,7 +72,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<T>> + Send + 'static,
     {
-        self.add_job(cache_job(name, tables, false, load))
+        self.declare(cache_job(name, tables, false, load))
     }
 
     /// Adds a cache that may be stale, like [`Builder::stale_cache`](crate::Builder::stale_cache).
@@ -79,7 +82,7 @@ impl Module {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<T>> + Send + 'static,
     {
-        self.add_job(cache_job(name, tables, true, load))
+        self.declare(cache_job(name, tables, true, load))
     }
 
     /// Declares a presence group with a handler for absent names, like
@@ -89,16 +92,11 @@ impl Module {
         F: Fn(State, String) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.add_job(absence_job(group, handler))
+        self.declare(absence_job(group, handler))
     }
 
     /// Declares a presence group without a handler, for a module that only lists the present names.
     pub fn presence(self, group: &str) -> Module {
         self.on_absent(group, |_, _| std::future::ready(Ok(())))
-    }
-
-    fn add_job(mut self, job: Job) -> Module {
-        self.jobs.push(job);
-        self
     }
 }
