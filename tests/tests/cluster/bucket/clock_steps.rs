@@ -1,10 +1,10 @@
 //! Restores from the bucket of a cluster whose clock was wrong for a while.
 
 use cluster_tests::machine::{Machine, Setting};
-use cluster_tests::{Daemon, TestCluster, microctl};
+use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use microcluster_client::Timestamp;
 
-use super::{ADDRESS, Site, begin, note};
+use super::{ADDRESS, Site, begin, note, status};
 
 #[tokio::test]
 async fn a_clock_that_was_ahead_blocks_only_the_times_of_its_error() {
@@ -14,6 +14,36 @@ async fn a_clock_that_was_ahead_blocks_only_the_times_of_its_error() {
 #[tokio::test]
 async fn a_clock_that_was_behind_blocks_only_the_times_of_its_error() {
     boot_once_with_a_wrong_clock(-12 * 365 * 86_400).await;
+}
+
+/// The log ends with the wrong time, and the next full backup has the right one.
+#[tokio::test]
+async fn a_clock_correction_between_a_restore_and_its_full_backup_is_no_gap() {
+    let site = Site::new().await;
+    let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
+    let (daemon, file) = (&mut cluster.members[0], site.path("one.tar.gz"));
+    let fulls = async |count| {
+        let keys = || Some(site.s3.keys("/full/")).filter(|keys| keys.len() >= count).ok_or("not yet");
+        eventually("the leader uploads a full backup", async || keys()).await
+    };
+    begin(daemon).await;
+    assert!(daemon.stop().await.success());
+    Machine::under(daemon).set(Setting::ClockAhead, -12 * 365 * 86_400);
+    daemon.start_again().await;
+    let complete = fulls(2).await;
+
+    site.s3.store().crashes_during = Some("/full/");
+    microctl(daemon, &["backup", &file]).await.done();
+    microctl(daemon, &["restore", &file]).await.done();
+    fulls(3).await;
+    daemon.kill();
+    site.s3.store().objects.retain(|key, _| !key.contains("/full/") || complete.contains(key));
+    site.s3.store().crashes_during = None;
+
+    Machine::under(daemon).set(Setting::ClockAhead, 0);
+    daemon.start_again().await;
+    note(daemon, "after").await;
+    assert_eq!(status(daemon).await.gap, None);
 }
 
 async fn boot_once_with_a_wrong_clock(error_seconds: i64) {

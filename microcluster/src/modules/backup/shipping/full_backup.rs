@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use microcluster_client::{Backoff, BackupGap, EventKind};
+use microcluster_client::{Backoff, BackupGap, BackupRange, EventKind, Timestamp};
 
 use super::ownership_check::Expectation;
 use super::retention::expired;
@@ -155,10 +155,43 @@ impl Shipper<'_> {
             (known.shared.newest_full, known.has_full) = (Some(made_at), true);
             if is_first {
                 known.shared.restorable_until = Some(made_at);
-                let gap = self.gap.filter(|(since, usual)| made_at.since(*since).is_some_and(|length| length > *usual));
-                known.shared.gap = gap.map(|(since, _)| BackupGap::new(since, made_at)).or(known.shared.gap.take());
+                let gap = self.gap.and_then(|(since, usual)| reported_gap(since, made_at, usual, &known.shared.ranges));
+                known.shared.gap = gap.or(known.shared.gap.take());
             }
         });
         self.has_full.cancel();
+    }
+}
+
+/// The gap between two runs, unless it is as short as `usual`.
+///
+/// If the bucket can restore a time after `since`, a clock that was behind has dated the end of the earlier run. The
+/// length of the gap is then unknown, and it starts at that time.
+fn reported_gap(since: Timestamp, until: Timestamp, usual: Duration, ranges: &[BackupRange]) -> Option<BackupGap> {
+    match ranges.iter().map(|range| range.until).filter(|end| since < *end && *end <= until).max() {
+        Some(end) => usual.is_zero().then(|| BackupGap::new(end, until)),
+        None => until.since(since).is_some_and(|length| length > usual).then(|| BackupGap::new(since, until)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_contains_no_time_that_can_be_restored() {
+        let at = |seconds| Timestamp::from_unix_seconds(seconds).unwrap();
+        for (since, usual, ends, start, case) in [
+            (990, 60, &[990][..], None, "a restore"),
+            (900, 60, &[900], Some(900), "a slow backup after it"),
+            (990, 0, &[990], Some(990), "a failover"),
+            (100, 60, &[100, 900], None, "a restore while the clock was behind"),
+            (100, 0, &[100, 900], Some(900), "a failover while the clock was behind"),
+            (900, 60, &[900, 8_000], Some(900), "a clock that was ahead earlier"),
+        ] {
+            let ranges: Vec<_> = ends.iter().map(|end| BackupRange::new(at(end - 10), at(*end), 1)).collect();
+            let gap = reported_gap(at(since), at(1_000), Duration::from_secs(usual), &ranges);
+            assert_eq!(gap, start.map(|start| BackupGap::new(at(start), at(1_000))), "{case}");
+        }
     }
 }
