@@ -77,7 +77,9 @@ async fn tasks_that_wait_for_the_migration_pass_as_untested() {
     assert_has(&gate(&cluster.members[0], "50s").await.done(), &untested);
 
     restart(&mut cluster.members[1], &new(false), "check-fails").await;
-    assert_has(&gate(&cluster.members[1], "50s").await.done(), &["the health check resolver fails while the member"]);
+    assert_has(&gate(&cluster.members[1], "50s").await.done(), &["its health checks do not count"]);
+    let status = microctl(&cluster.members[1], &["status"]).await.stdout;
+    assert!(status.contains("serves no requests") && !status.contains("The health check"), "{status}");
 
     restart(&mut cluster.members[2], &new(true), "works").await;
     microctl(&cluster.members[2], &["cluster", "upgrade", "--wait", "50s", "--check"]).await.done();

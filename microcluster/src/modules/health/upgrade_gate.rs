@@ -66,23 +66,17 @@ async fn upgrade_continue(
 async fn check_member(report: &mut UpgradeReport, sources: &Sources, state: &State, node: &Node, caller: &Caller) {
     let is_waiting = node.upgrades.check(Replica::Serving).is_err();
     if is_waiting {
-        report.untested.push("the member waits for the others, so its jobs and tasks have not run".to_owned());
+        let work = "its jobs and tasks have not run, and its health checks do not count";
+        report.untested.push(format!("the member waits for the others, so {work}"));
     } else {
         // Before the record is collected, so that the record has the failure of each run that counts as finished.
         sources.jobs.member_jobs.add_unproven(report, node.upgrades.coming().is_some());
     }
     let record = record::collect(sources, state, node, caller, Tests::None).await;
     let survey = Survey::of_record(node.name.clone(), node.address, record);
-    for problem in diagnosis::of_contact(&survey, Timestamp::now()) {
-        match problem {
-            Problem::Waits { .. } => {}
-            // The check may need what the member starts only after the upgrade.
-            Problem::Check { name, reason, .. } if is_waiting => {
-                report.untested.push(format!("the health check {name} fails while the member waits: {reason}"));
-            }
-            problem => report.application_problems.push(problem.to_string()),
-        }
-    }
+    let mut problems = diagnosis::of_contact(&survey, Timestamp::now());
+    problems.retain(|problem| !matches!(problem, Problem::Waits { .. }));
+    report.application_problems.extend(problems.iter().map(Problem::to_string));
     if !is_waiting && !survey.report.jobs.is_empty() {
         let jobs = survey.report.jobs.into_keys().collect::<Vec<_>>().join(", ");
         report.untested.push(format!("the jobs that run on only one member, which `microctl status` checks: {jobs}"));

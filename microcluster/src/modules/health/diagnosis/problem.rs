@@ -489,7 +489,7 @@ declare_problems! {
     }
     Check { member: String, name: String, reason: String } => {
         label: "check", severity: Error, rank: Rank::Consequence, writes: Continue, topic: Application,
-        explained_by: [],
+        explained_by: [Upgrade],
         message: ("The health check {name} is failing on {member}: {reason}"),
         next_step: (""),
         handbook: "One of the application's [checks](monitoring.md#application-checks-and-metrics) reports an error. \
