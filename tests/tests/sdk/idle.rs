@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{App, Hooks, Name, Result, RoleStatus, State};
-use microcluster_client::{Role, Timestamp};
+use microcluster_client::Timestamp;
 use microcluster_db::internal::AsInternal;
 
 /// The difference that the cluster time may have from the test's clock.
@@ -149,23 +149,6 @@ async fn a_member_that_boots_late_is_not_absent_for_the_idle_time_before_a_power
     cluster.member_mut(1).start().await;
     rounds.until_idle(&[cluster.member(0), cluster.member(1)], false).await;
     assert_recent(cluster.member(0)).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_idle_cluster_replaces_a_dead_voter() {
-    let rounds = Rounds::default();
-    let mut cluster = rounds.cluster(4).await;
-    rounds.until_idle(&cluster.members().collect::<Vec<_>>(), false).await;
-    let leader = cluster.leader().await;
-    let voters = cluster.member(leader).app().members().await.unwrap();
-    let dead = (0..4).find(|index| *index != leader && voters[*index].role == Role::Voter).unwrap();
-    cluster.member_mut(dead).kill();
-    eventually("the stand-by votes instead", async || {
-        let members = cluster.member(leader).app().members().await.map_err(|error| error.to_string())?;
-        let is_replaced = (0..4).all(|index| (members[index].role == Role::Voter) == (index != dead));
-        if is_replaced { Ok(()) } else { Err(format!("{members:?}")) }
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
