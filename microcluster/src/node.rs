@@ -138,9 +138,9 @@ impl Node {
 
     /// Whether the cluster has a quorum, and this member's whole condition. Asks the leader.
     pub async fn quorum_and_condition(&self) -> (bool, Condition) {
-        let (has_quorum, lag) = self.local.quorum_and_lag().await;
+        let (has_quorum, condition) = self.local.probe_condition().await;
         let upgrade = self.upgrades.check(Replica::Serving).err().map(|waits| waits.to_string());
-        (has_quorum, self.local.replica_condition().with(Fact::Lagging, lag).with(Fact::WaitsForUpgrade, upgrade))
+        (has_quorum, condition.with(Fact::WaitsForUpgrade, upgrade))
     }
 }
 

@@ -29,6 +29,7 @@ mod transactions;
 mod vacuum;
 mod watches;
 
+use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -37,7 +38,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement, check_dollar_order};
+use super::entry::{Error, Parameters, QueryResult, Scope, Statement, check_dollar_order};
 use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
@@ -63,7 +64,7 @@ pub use open::OpenError;
 pub use query::DeclaredTypes;
 pub use read_consistency::Consistency;
 pub use replica_check::ReplicaCheck;
-pub use replica_comparison::{ComparedReplica, Comparison, Verdict, Verification};
+pub use replica_comparison::{ComparedReplica, Comparison, Digests, Verdict, Verification};
 pub use restore::RestoreError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
@@ -72,6 +73,7 @@ pub use row_stream::RowEncoder;
 pub use schema_check::SchemaCheck;
 pub use scripts::{has_only_queries, is_one_query, written_rows};
 pub use session::{RemainingRows, Session, SessionError};
+pub use stats::Disk;
 pub use submit::{SentKey, WriteForm, WriteOptions};
 pub use temporary_copy::{CopyError, DatabaseCopy};
 pub use vacuum::StateSize;
@@ -130,10 +132,11 @@ pub(super) struct Inner {
     streams: ReadScheduler,
     replica_check: Arc<ReplicaCheck>,
     schema_check: OnceLock<SchemaCheck>,
-    credential_tables: OnceLock<Vec<String>>,
+    credential_tables: Vec<String>,
     /// Each open transaction of a session holds a clone.
     open_transactions: Arc<()>,
-    journals: OnceLock<std::collections::BTreeSet<String>>,
+    /// The tables in which drivers record migrations, in lower case.
+    journals: BTreeSet<String>,
     pub(super) tasks: TaskTracker,
     pub(super) own_tasks: OwnTasks,
     pub(super) cancelled: CancellationToken,
@@ -212,7 +215,7 @@ impl Database {
 
     /// Not generic, so that it is compiled once instead of for each closure.
     async fn read_raw(&self, consistency: Consistency, read: RawRead) -> Result<Erased, Error> {
-        if self.internal().is_restricted() {
+        if self.caller.permissions.is_some() {
             let message = "SQL permissions cannot be enforced on a raw connection; use query_as or try_transaction";
             return Err(Error::Forbidden { message: message.to_owned() });
         }
@@ -317,7 +320,7 @@ impl Database {
         let Inner { reads, shared, timings, own_tasks, forwarder, .. } = &**self.inner;
         let epoch = forwarder.await_migrations(&self.caller).await?;
         // A client's own SQL gets the tag by which a revocation cancels it.
-        let client = if self.internal().is_restricted() {
+        let client = if self.caller.permissions.is_some() {
             self.caller.check_access().map(|()| self.caller.client())?
         } else {
             client()
@@ -378,11 +381,6 @@ impl Internal<Database> {
         database
     }
 
-    /// Executes an SQL script in one transaction.
-    pub async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
-        self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
-    }
-
     /// The check that a request has to pass before it uses data that came from this replica in another way than by a
     /// read of its own, for example from a cache. Usually there is none.
     pub fn access_check(&self, authorization: &Arc<Authorization>) -> Option<AccessCheck> {
@@ -414,11 +412,6 @@ impl Internal<Database> {
         &self.inner.shared.disk
     }
 
-    /// The size of the write-ahead log and what holds it, if that needs attention.
-    pub fn wal_report(&self) -> Option<String> {
-        self.inner.shared.wal.report(&self.inner.shared.activity)
-    }
-
     /// Set to the reason when this member's files must not be used any more, so that it must be rebuilt from its peers.
     pub fn condemnation(&self) -> watch::Receiver<Option<String>> {
         self.inner.shared.condemnation.subscribe()
@@ -434,18 +427,10 @@ impl Internal<Database> {
         &self.inner.replica_check
     }
 
-    /// Fails unless the files of the log and the state are in their places at this moment.
-    pub async fn check_files(&self) -> Result<(), Error> {
-        match file_watch::missing_file(&self.inner.log, &self.inner.shared).await {
-            Ok(missing) => missing.map_or(Ok(()), |message| Err(Error::Damaged { message })),
-            Err(error) => Err(Error::Fatal(error.to_string())),
-        }
-    }
-
     /// Whether the corruption is still there at this moment, and no pending check could end it.
     pub async fn confirm_corruption(&self) -> bool {
         matches!(file_watch::unreadable_page(&self.inner.shared).await, Ok(Some(_)))
-            || matches!(self.check_files().await, Err(Error::Damaged { .. }))
+            || matches!(self.replica_check().check_files().await, Err(Error::Damaged { .. }))
             || self.corruption().is_certain()
             || self.corruption().fault(Fault::CorruptLog).is_some()
     }
@@ -481,13 +466,6 @@ impl Internal<Database> {
     /// A live view of this database's recovery generation.
     pub fn generation(&self) -> Arc<RecoveryGeneration> {
         Arc::clone(&self.inner.consensus.generation)
-    }
-
-    /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
-    /// `is_member`, logs once how to resolve the mismatch.
-    pub fn is_of_generation(&self, other: RecoveryId, is_member: bool) -> bool {
-        let generation = &self.inner.consensus.generation;
-        if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
     }
 }
 

@@ -271,6 +271,9 @@ impl Cluster {
         }
         let options = Options {
             supervisor: Default::default(),
+            credential_tables: Vec::new(),
+            journals: Default::default(),
+            compares_clocks: false,
             runtime: tokio::runtime::Handle::current(),
             is_member: self.dirs[&id].path().join("log").exists(),
             dir: self.dirs[&id].path().to_owned(),

@@ -7,9 +7,9 @@ use parking_lot::RwLock;
 use crate::database::Database;
 
 pub use crate::database::{
-    Chunks, ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk,
-    ModuleSchemas, ReplicaCheck, RestoreError, Restored, RowEncoder, SchemaCheck, SentKey, StateSize, Upgrade,
-    WriteForm, WriteOptions, has_only_queries, is_one_query, level_in, written_rows,
+    Chunks, ComparedReplica, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Digests, Disk, Journal, JournalReport,
+    LogChunk, ModuleSchemas, ReplicaCheck, RestoreError, Restored, RowEncoder, SchemaCheck, SentKey, StateSize,
+    Upgrade, WriteForm, WriteOptions, has_only_queries, is_one_query, level_in, written_rows,
 };
 pub use crate::entry::{InPlaceOrder, KeyReused, Permissions, Premise, REQUEST_BYTES_MAX, RestoreParameters, Undone};
 pub use crate::point_in_time_replay::{Replay, ReplayError};

@@ -8,10 +8,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use crate::database::{Chunks, Database, RemainingRows, RowEncoder, Session, SessionError};
+use crate::database::{Chunks, RemainingRows, RowEncoder, Session, SessionError};
 use crate::entry::{Error, InPlaceOrder, Statement, StatementResult, Value};
 use crate::sql::{CHILDREN, Pragma, Removal, Setting, Verb};
-use crate::support::internal_handle::Internal;
 
 const FOREIGN_KEYS: u8 = Setting::ForeignKeys.bit();
 const LEGACY_ALTER_TABLE: u8 = Setting::LegacyAlterTable.bit();
@@ -38,14 +37,6 @@ pub struct PooledSession {
     pool: Option<Arc<SessionPool>>,
     /// The settings that differed from their defaults when the session joined the pool.
     initial: u8,
-}
-
-/// Counts the resets of pooled sessions.
-impl Internal<Database> {
-    /// How many sessions have returned to their pool with a transaction or a changed setting.
-    pub fn session_resets(&self) -> u64 {
-        self.inner.shared.activity.session_resets()
-    }
 }
 
 impl SessionPool {

@@ -19,7 +19,7 @@ use crate::certificates::tls::{self, CertificateCell, ClusterResolver, KeyPair};
 use crate::certificates::{install_certificates, rotate_member_certificate};
 use crate::config::MemberConfig;
 use crate::daemon::vacuum::vacuum_when_due;
-use crate::db::{AsInternal, Database, Internal, Options, RaftState, Timings};
+use crate::db::{AsInternal, Consistency, Database, Internal, Options, RaftState, Timings};
 use crate::membership::changes::{announce_address, maintain_machines, reconcile_membership};
 use crate::membership::hooks::heartbeat::send_heartbeats;
 use crate::membership::local::{LocalMember, Peers};
@@ -94,12 +94,16 @@ impl CoreShared {
         let state = &self.state;
         let identity = state.server_certificate().current().identity();
         let peers = Peers::new(&identity, trust.clone())?;
+        let migrations = state.components().schema.iter().chain(state.components().module_schemas.values().flatten());
         let options = Options {
             dir: state.dir().database(),
             node_id: config.id,
             is_member,
             connector: Arc::new(peers.clone()),
             internal_schema: schema::INTERNAL.to_vec(),
+            credential_tables: state.components().credential_tables.clone(),
+            journals: migrations.filter_map(|migration| migration.internal().journal()).collect(),
+            compares_clocks: true,
             timings: Timings { writes: state.settings().write_timeouts, ..Timings::default() },
             budgets: state.budgets().clone(),
             runtime: state.runtimes().raft,
@@ -109,8 +113,6 @@ impl CoreShared {
         // opens it.
         let db = self.changes.detached("database", Internal::<Database>::open(options)).await??;
         peers.set_recovery_generation(db.internal().generation());
-        db.internal().set_clock_compared(false);
-        db.internal().set_credential_tables(state.components().credential_tables.clone());
         let local = Arc::new(LocalMember {
             id: config.id,
             name: config.name.clone(),
@@ -300,8 +302,11 @@ impl NodeContext {
 }
 
 async fn warn_of_dangling_foreign_keys(NodeContext { node, .. }: NodeContext, task: Arc<Task>) {
+    let sql = "SELECT child.name, key.\"table\" FROM sqlite_schema child, pragma_foreign_key_list(child.name) key
+        WHERE child.type = 'table' AND lower(key.\"table\") NOT IN (SELECT lower(name) FROM sqlite_schema)";
     // This read fails only where the application's reads fail too.
-    for (child, parent) in node.system_db.internal().dangling_foreign_keys().await.unwrap_or_default() {
+    let keys: Vec<(String, String)> = node.system_db.query_as(Consistency::Local, sql, ()).await.unwrap_or_default();
+    for (child, parent) in keys {
         task.warn(&format!(
             "a foreign key of {child:?} refers to {parent:?}, which does not exist, so inserts will fail; add a \
              migration that creates that table or corrects the key"

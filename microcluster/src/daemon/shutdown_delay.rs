@@ -45,13 +45,13 @@ async fn release_clients(state: &State) {
     let finish = async {
         sleep(delay / 2).await;
         let ended = timeout(drain_timeout, async {
-            while node.system_db.internal().open_transactions() > 0 {
+            while node.system_db.internal().stats().open_transactions > 0 {
                 sleep(INTERVAL).await;
             }
         });
         if ended.await.is_err() {
             tracing::warn!(
-                count = node.system_db.internal().open_transactions(),
+                count = node.system_db.internal().stats().open_transactions,
                 "rolling back the transactions that are still open"
             );
         }

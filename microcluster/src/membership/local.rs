@@ -12,6 +12,7 @@ use std::time::Duration;
 use microcluster_client::{Address, Client, HostAddress, Name, Role, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::peer_connections::Peers;
 use crate::certificates::tls::CertificateCell;
@@ -77,35 +78,26 @@ impl LocalMember {
         Ok(own.is_none_or(|row| row.role == RowRole::Leaving || roster.is_reserved(row)))
     }
 
-    /// Whether the cluster has a quorum. A follower asks the leader, because it may follow a leader that has lost its
-    /// quorum.
-    pub async fn has_quorum(&self) -> bool {
-        let status = self.system_db.status();
-        if !status.has_quorum || status.is_leader() {
-            return status.has_quorum;
-        }
-        let timeout = self.system_db.internal().extend_timeout(LINEARIZE_TIMEOUT);
-        matches!(tokio::time::timeout(timeout, self.system_db.internal().read_index()).await, Ok(Ok(_)))
-    }
-
-    /// Whether the cluster has a quorum, and if so, why this member is too far behind to serve linearizable reads.
-    pub(crate) async fn quorum_and_lag(&self) -> (bool, Option<String>) {
-        let status = self.system_db.status();
+    /// Whether the cluster has a quorum, and this member's condition, after a fresh probe. A follower asks the leader
+    /// for its commit index, because that leader may have lost its quorum, and waits until it has applied that index.
+    pub async fn probe_condition(&self) -> (bool, Condition) {
+        let (status, condition) = (self.system_db.status(), self.replica_condition());
         // A member that cannot apply an entry reports that instead.
-        if !status.has_quorum || status.is_leader() || self.system_db.internal().shortage().borrow().is_some() {
-            return (status.has_quorum, None);
+        if !status.has_quorum || status.is_leader() || condition.detail(Fact::Shortage).is_some() {
+            return (status.has_quorum, condition);
         }
-        match tokio::join!(self.has_quorum(), self.linearize_within(LINEARIZE_TIMEOUT)) {
-            (_, Ok(Ok(()))) => (true, None),
-            (false, _) => (false, None),
-            (true, _) => {
-                // Report an unwritable log first, because a log write that keeps failing also looks like lag.
-                let fact = Fact::UnwritableLog;
-                let cause = self.replica_condition().detail(fact).map(|detail| Impairment { fact, detail }.predicate());
-                let lag = cause.or_else(|| self.system_db.internal().lag().map(|lag| lag.to_string()));
-                (true, Some(lag.unwrap_or_else(|| "is catching up".to_owned())))
-            }
-        }
+        let deadline = Instant::now() + self.system_db.internal().extend_timeout(LINEARIZE_TIMEOUT);
+        let Ok(Ok(index)) = timeout_at(deadline, self.system_db.internal().read_index()).await else {
+            return (false, self.replica_condition());
+        };
+        let mut applied = self.system_db.applied_index_watch();
+        let is_late = !matches!(timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await, Ok(Ok(_)));
+        let condition = self.replica_condition();
+        // An unwritable log comes first, because a log write that keeps failing also looks like lag.
+        let fact = Fact::UnwritableLog;
+        let cause = condition.detail(fact).map(|detail| Impairment { fact, detail }.predicate());
+        let cause = cause.or_else(|| condition.detail(Fact::Slow)).unwrap_or_else(|| "is catching up".to_owned());
+        (true, condition.with(Fact::Lagging, is_late.then_some(cause)))
     }
 
     /// What the database knows to be wrong with this member's replica.

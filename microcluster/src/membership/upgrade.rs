@@ -190,10 +190,6 @@ impl Upgrades {
         announcer: Arc<Announcer>,
         parts: UpgradeParts,
     ) -> Upgrades {
-        parts
-            .app_db
-            .internal()
-            .set_journals(parts.external_schema.iter().chain(parts.module_schemas.values().flatten()));
         Upgrades {
             system_db: local.system_db.clone(),
             local,

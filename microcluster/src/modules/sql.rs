@@ -281,12 +281,12 @@ async fn run_batch(
     is_chunk: bool,
 ) -> Result<Vec<QueryResult>> {
     let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
-    if !is_chunk || database.internal().is_restricted() {
+    if !is_chunk || database.internal().permissions().is_some() {
         database.internal().check_schema_change(&parts).await.map_err(of_given_sql)?;
     }
     let database = with_timeout(database, flags)?;
     let form = if is_chunk { WriteForm::Chunk } else { WriteForm::Parts };
-    match key.filter(|_| !database.internal().is_read_only()) {
+    match key.filter(|_| !database.internal().permissions().is_some_and(db::Permissions::is_read_only)) {
         Some(key) => key.run(&database, parts, form).await,
         None => database.internal().write(parts, form.into()).await.map_err(of_given_sql),
     }
@@ -307,9 +307,9 @@ async fn run(
     let text = Statement::with(request.query, values(request.parameters)?).map_err(of_given_sql)?;
     database.internal().check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
-    match key.filter(|_| !database.internal().is_read_only()) {
+    match key.filter(|_| !database.internal().permissions().is_some_and(db::Permissions::is_read_only)) {
         Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
-        None => database.internal().owned_sql(text, consistency).await.map_err(of_given_sql),
+        None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
     }
 }
 
@@ -325,7 +325,7 @@ fn with_timeout(database: Database, flags: &Flags) -> Result<Database> {
     match flags.number("timeout_ms")? {
         None => Ok(database),
         Some(0) => Err(Error::bad_request("timeout_ms must be greater than 0; every write has a deadline")),
-        Some(millis) if millis > RESTRICTED_TIMEOUT_MS_MAX && database.internal().is_restricted() => {
+        Some(millis) if millis > RESTRICTED_TIMEOUT_MS_MAX && database.internal().permissions().is_some() => {
             Err(Error::forbidden(format!(
                 "only admins may set a timeout above {RESTRICTED_TIMEOUT_MS_MAX} ms, because other writes wait"
             )))

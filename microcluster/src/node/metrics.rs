@@ -6,15 +6,17 @@ use microcluster_client::{DiskStatus, Timestamp};
 use microcluster_db::internal::LockMetrics;
 
 use crate::certificates::Validity;
-use crate::db::{self, AsInternal, Consistency, Database, DiskSpace, Status};
+use crate::db::activity::ActivityKind;
+use crate::db::{self, AsInternal, Consistency, Disk, DiskSpace, Status};
 use crate::membership::tables::{members, tokens};
 use crate::node::Node;
 use crate::support::metrics::{Metrics, number};
+use crate::tasks::blocking;
 
 /// Adds this member's metrics. Only the leader contacts other members, for the fault tolerance.
 pub async fn measure(node: &Node, into: &Metrics) {
     let status = node.system_db.status();
-    measure_database(&node.system_db, &status, into).await;
+    measure_database(node, &status, into).await;
     if let Err(error) = measure_tables(node, &status, into).await {
         tracing::warn!(%error, "cannot collect the member and token metrics");
     }
@@ -23,25 +25,27 @@ pub async fn measure(node: &Node, into: &Metrics) {
 impl Node {
     /// The space on this member's disk, as its metrics have it.
     pub async fn disk_status(&self) -> DiskStatus {
-        disk_status(&self.system_db).await
+        self.measure_disk().await.0
+    }
+
+    async fn measure_disk(&self) -> (DiskStatus, Disk) {
+        let dir = self.dir.database();
+        let measured = blocking("disk space", move || Disk::of(&dir)).await.unwrap_or_default();
+        let mut disk = DiskStatus::default();
+        (disk.free_bytes, disk.size_bytes) = (measured.free_bytes, measured.size_bytes);
+        (disk.free_inodes, disk.inodes) = (measured.free_inodes, measured.inodes);
+        (disk.is_full, disk.is_full_for_log) = match *self.system_db.internal().space().borrow() {
+            DiskSpace::Enough | DiskSpace::FreePages => (false, false),
+            DiskSpace::Reserve => (true, false),
+            DiskSpace::None => (true, true),
+        };
+        (disk, measured)
     }
 }
 
-async fn disk_status(system_db: &Database) -> DiskStatus {
-    let measured = system_db.internal().stats().await.disk;
-    let mut disk = DiskStatus::default();
-    (disk.free_bytes, disk.size_bytes) = (measured.free_bytes, measured.size_bytes);
-    (disk.free_inodes, disk.inodes) = (measured.free_inodes, measured.inodes);
-    (disk.is_full, disk.is_full_for_log) = match *system_db.internal().space().borrow() {
-        DiskSpace::Enough | DiskSpace::FreePages => (false, false),
-        DiskSpace::Reserve => (true, false),
-        DiskSpace::None => (true, true),
-    };
-    disk
-}
-
-async fn measure_database(system_db: &Database, status: &Status, into: &Metrics) {
-    let (stats, disk) = (system_db.internal().stats().await, disk_status(system_db).await);
+async fn measure_database(node: &Node, status: &Status, into: &Metrics) {
+    let ((disk, files), system_db) = (node.measure_disk().await, &node.system_db);
+    let stats = system_db.internal().stats();
     let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
     gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
     gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
@@ -50,9 +54,7 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     gauge("microcluster_raft_last_log_index", "Index of the last log entry", status.last_log_index);
     let help = "Index of the last log entry applied to the database";
     gauge("microcluster_raft_applied_index", help, status.applied_index);
-    if let Some(index) = stats.commit_index {
-        gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", index);
-    }
+    gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", stats.commit_index);
     for (id, lag) in &stats.lag {
         if let Some(peer) = status.nodes.get(id) {
             let help = "Log entries by which a follower lags behind this leader";
@@ -64,21 +66,23 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     let help = "Elections that this member started because it had lost its leader, and not for a leadership transfer";
     into.counter("microcluster_raft_unplanned_elections_total", help).add(number(stats.unplanned_candidacies));
     let help = "How long the current write or transaction on this member has been running";
-    into.gauge("microcluster_write_running_seconds", help).set(system_db.internal().running_write().as_secs_f64());
+    let writes = stats.running.iter().filter(|running| running.kind != ActivityKind::Read);
+    let longest = writes.map(|running| running.elapsed).max().unwrap_or_default();
+    into.gauge("microcluster_write_running_seconds", help).set(longest.as_secs_f64());
     let help = "Writes and transactions on this member that ran for more than two seconds";
-    into.counter("microcluster_slow_writes_total", help).add(number(system_db.internal().slow_writes()));
+    into.counter("microcluster_slow_writes_total", help).add(number(stats.slow_writes));
     let help = "Transactions of this member that committed other results than their clients saw";
-    into.counter("microcluster_result_mismatches_total", help).add(number(system_db.internal().result_mismatches()));
+    into.counter("microcluster_result_mismatches_total", help).add(number(stats.result_mismatches));
     let help = "Connections that returned to their pool with an open transaction or a changed pragma";
-    into.counter("microcluster_connection_resets_total", help).add(number(system_db.internal().session_resets()));
+    into.counter("microcluster_connection_resets_total", help).add(number(stats.session_resets));
     measure_write_lock(&stats.write_lock, into);
     let help = "Transactions that wait for the write lock on this member, and on the leader also all plain writes";
     gauge("microcluster_write_lock_queue_length", help, stats.waiting_writes as u64);
     let help = "Time to sync log entries to stable storage";
     into.show_histogram("microcluster_log_sync_seconds", help, &stats.sync_times);
     gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);
-    gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", stats.disk.state_bytes);
-    gauge("microcluster_wal_bytes", "Size of the database's write-ahead log", stats.disk.wal_bytes);
+    gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", files.state_bytes);
+    gauge("microcluster_wal_bytes", "Size of the database's write-ahead log", files.wal_bytes);
     let help =
         "1 if this member cannot apply a committed write, for lack of disk space or memory or after an I/O error";
     gauge("microcluster_apply_blocked", help, system_db.internal().shortage().borrow().is_some().into());

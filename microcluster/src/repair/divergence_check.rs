@@ -90,7 +90,9 @@ impl Periodic for DivergenceCheck {
 /// majority.
 pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparison, db::Error> {
     let was_upgrading = upgrades.applies_differently().await?;
-    let mut comparison = local.system_db.internal().compare(!was_upgrading).await?;
+    let digests = local.system_db.internal().digests().await?;
+    // During an upgrade of SQLite, each member has indexed other rows with the new version.
+    let mut comparison = if was_upgrading { digests } else { digests.with_indexes() }.comparison(None);
     if was_upgrading || upgrades.applies_differently().await? {
         let reason = "members may differ until the upgrade is complete, because their versions of SQLite differ";
         comparison.verification.internal_mut().excuse(reason);
@@ -111,11 +113,9 @@ pub async fn stored(local: &LocalMember) -> Result<StoredComparison, db::Error> 
 
 /// Tells the corrupt members what the comparison has found.
 pub(super) async fn report_corruption(local: &LocalMember, comparison: &Comparison) {
-    for (id, peer, verdict) in &comparison.verification.members {
-        if let Verdict::Damaged(reason) = verdict {
-            local.system_db.internal().report_corruption(*id, peer, reason.clone()).await;
-        }
-    }
+    let found = &comparison.verification;
+    let corrupt = found.members.iter().filter(|(.., verdict)| matches!(verdict, Verdict::Damaged(_))).collect();
+    local.system_db.internal().condemn(found.index, corrupt).await;
 }
 
 /// Replaces the stored result, and adds an event if members newly differ without a majority.

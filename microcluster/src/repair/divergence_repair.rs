@@ -42,7 +42,8 @@ pub async fn repair(
         return Err(Error::conflict("members may differ while their SQLite versions differ; finish the upgrade first"));
     }
     let (database, source_id) = (local.system_db.internal(), source_row.id);
-    let (by_majority, comparison) = database.verify_both_ways(source_id).await?;
+    let digests = database.digests().await?.with_indexes();
+    let (by_majority, comparison) = (digests.judge(None), digests.comparison(Some(source_id)));
     let by_source = &comparison.verification;
     for (id, peer, verdict) in &by_source.members {
         match verdict.clone() {

@@ -159,7 +159,7 @@ impl MemberContacts {
     async fn transfer_leadership(&self) {
         if let Some(node) = &self.node
             && node.system_db.status().is_leader()
-            && let Err(e) = node.system_db.internal().transfer_leadership().await
+            && let Err(e) = node.system_db.internal().transfer_leadership_to(&Default::default()).await
         {
             tracing::warn!(error = %e, "cannot transfer leadership");
         }

@@ -89,7 +89,7 @@ async fn run_due_jumps(system_db: &Database, upgrades: &Upgrades, counters: &[Co
             continue;
         }
         let script = if is_due { jump.script() } else { pending_jumps::remove(&jump.counter) };
-        result = result.and(system_db.internal().script(script).await.map(drop));
+        result = result.and(system_db.execute_batch(&script).await);
     }
     result.map(|()| is_any_waiting)
 }

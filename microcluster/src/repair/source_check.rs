@@ -35,7 +35,6 @@ impl SourceCheck {
     /// Reads the whole replica. Fails with [`db::Error::Damaged`] if it is corrupt, or has lost a file.
     pub async fn run(&self) -> Result<(), db::Error> {
         let system_db = &self.local.system_db;
-        system_db.internal().check_files().await?;
         let findings = system_db.internal().replica_check().run().await?;
         if !findings.mismatches.is_empty() {
             let mut compared = self.compared.lock().await;

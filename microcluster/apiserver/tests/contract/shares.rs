@@ -127,7 +127,7 @@ async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
     let wait_for_queue = async |count: usize| {
         eventually("the writes wait for the lock", async || {
             let is_queued =
-                ADMITTED.load(Ordering::SeqCst) >= count && database.internal().stats().await.waiting_writes >= count;
+                ADMITTED.load(Ordering::SeqCst) >= count && database.internal().stats().waiting_writes >= count;
             is_queued.then_some(()).ok_or(count)
         })
         .await;

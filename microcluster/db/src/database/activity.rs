@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Database;
 use crate::raft::{Call, Reply};
-use crate::state::activity::{ActivityKind, RunningWorkUnit};
-use crate::support::internal_handle::{AsInternal, Internal};
+use crate::state::activity::RunningWorkUnit;
+use crate::support::internal_handle::Internal;
 use crate::support::tasks::join_all;
 
 /// How long a member may take to respond.
@@ -16,7 +16,7 @@ impl Database {
         let (status, peers) = (self.status(), &self.inner.consensus.peers);
         let mut replies = Vec::new();
         for (id, peer) in &status.nodes {
-            if *id == status.node_id || self.internal().is_unresponsive(*id, &peer.address, TIMEOUT) {
+            if *id == status.node_id || peers.is_unresponsive(*id, &peer.address, TIMEOUT) {
                 continue;
             }
             let reply = tokio::time::timeout(TIMEOUT, peers.call(*id, &peer.address, call()));
@@ -28,22 +28,11 @@ impl Database {
 
 /// Lists and cancels running statements.
 impl Internal<Database> {
-    /// For how long the current write on this member has been running.
-    pub fn running_write(&self) -> Duration {
-        let writes = self.inner.shared.activity.list().into_iter().filter(|running| running.kind != ActivityKind::Read);
-        writes.map(|running| running.elapsed).max().unwrap_or_default()
-    }
-
-    /// What is running on this member, with its name.
-    pub fn own_activity(&self) -> Vec<(String, RunningWorkUnit)> {
-        let status = self.status();
-        let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
-        self.inner.shared.activity.list().into_iter().map(|running| (name.clone(), running)).collect()
-    }
-
     /// What is running on each member that responds, with the member's name, longest first.
     pub async fn activity(&self) -> Vec<(String, RunningWorkUnit)> {
-        let mut all = self.own_activity();
+        let status = self.status();
+        let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
+        let mut all: Vec<_> = self.inner.shared.activity.list().into_iter().map(|it| (name.clone(), it)).collect();
         for (name, reply) in self.ask_others(|| Call::Activity).await {
             if let Reply::Activity(list) = reply {
                 all.extend(list.into_iter().map(|running| (name.clone(), running)));
@@ -67,16 +56,6 @@ impl Internal<Database> {
         if !self.status().is_leader() {
             self.ask_others(|| Call::Cancel(tag)).await;
         }
-    }
-
-    /// How many writes on this member have been slow.
-    pub fn slow_writes(&self) -> u64 {
-        self.inner.shared.activity.slow_writes()
-    }
-
-    /// How many transactions of this member have failed with [`Error::ResultMismatch`](crate::Error::ResultMismatch).
-    pub fn result_mismatches(&self) -> u64 {
-        self.inner.transactions.mismatches()
     }
 
     /// From now on, cancels the writes on this member that would delay its shutdown.

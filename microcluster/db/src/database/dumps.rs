@@ -23,7 +23,7 @@ impl Database {
     }
 
     fn without_secrets(&self, contents: Contents) -> Contents {
-        let without_rows = self.inner.credential_tables.get().cloned().unwrap_or_default();
+        let without_rows = self.inner.credential_tables.clone();
         Contents { application_only: contents.application_only || !contents.schema_only, without_rows, ..contents }
     }
 
@@ -45,11 +45,6 @@ impl Database {
 
 /// Writes the database as SQL.
 impl Internal<Database> {
-    /// Sets the tables whose rows no dump has. Only the first call has an effect.
-    pub fn set_credential_tables(&self, tables: Vec<String>) {
-        self.inner.credential_tables.get_or_init(|| tables);
-    }
-
     /// [`Database::dump`] in chunks, for databases of any size.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Database;
 use crate::entry::NodeId;
-use crate::raft::{Heartbeat, Lag, PeerVerdict, ProbeError, Response, ResponseTimeout};
+use crate::raft::{Heartbeat, PeerVerdict, ProbeError, Response, ResponseTimeout};
 use crate::support::internal_handle::{AsInternal, Internal};
 
 /// The health of the members.
@@ -33,28 +33,12 @@ impl Internal<Database> {
         self.inner.consensus.mark_unreachable(id);
     }
 
-    /// Why this member does not keep up with the log.
-    pub fn lag(&self) -> Option<Lag> {
-        self.inner.consensus.lag()
-    }
-
     /// Keeps pinging a member, and returns when it stops responding.
     pub async fn gone(&self, id: NodeId, address: &str, time_limit: ResponseTimeout) {
         if id == self.inner.service.node_id {
             return std::future::pending().await;
         }
         self.inner.consensus.peers.gone(id, address, time_limit).await;
-    }
-
-    /// How long a call to a member has been waiting for a response. `None` if the member has not responded since this
-    /// database was opened.
-    pub fn silence_of(&self, id: NodeId) -> Option<Duration> {
-        self.inner.consensus.peers.silence(id)
-    }
-
-    /// Whether a call to a member has been waiting for a response for at least `limit`.
-    pub fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
-        id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)
     }
 }
 
@@ -89,24 +73,16 @@ impl Internal<Database> {
         self.inner.shared.clock.now_ms()
     }
 
-    /// Corrects the time of the cluster, which is `ahead_ms` ahead of this machine's clock. Returns by how much it has
-    /// changed.
-    pub fn correct_time(&self, ahead_ms: i64) -> i64 {
-        self.inner.shared.clock.correct(ahead_ms)
+    /// Ends a comparison of the clocks. If it has a result, the cluster time is `ahead_ms` ahead of this machine's
+    /// clock. Returns by how much the time has changed.
+    pub fn correct_time(&self, ahead_ms: Option<i64>) -> i64 {
+        let clock = &self.inner.shared.clock;
+        let changed_ms = ahead_ms.map_or(0, |ahead_ms| clock.correct(ahead_ms));
+        clock.set_compared(true);
+        changed_ms
     }
 
-    /// Says whether the first comparison of the clocks is over. Until then, the application's calls that need a quorum
-    /// wait for it.
-    pub fn set_clock_compared(&self, is_compared: bool) {
-        self.inner.shared.clock.set_compared(is_compared);
-    }
-
-    /// Whether no call waits for that comparison.
-    pub fn is_clock_compared(&self) -> bool {
-        self.inner.shared.clock.is_compared()
-    }
-
-    /// Waits a short time for that comparison, which needs a quorum.
+    /// Waits a short time for the first comparison, which needs a quorum.
     pub async fn clock_compared(&self) {
         self.inner.forwarder.clock_compared().await;
     }

@@ -73,9 +73,4 @@ impl Internal<Database> {
     pub fn hold_log(&self) -> LogHold {
         self.inner.consensus.held.hold()
     }
-
-    /// The size of the log in bytes.
-    pub fn log_bytes(&self) -> u64 {
-        self.inner.log.stats().bytes
-    }
 }

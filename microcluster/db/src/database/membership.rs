@@ -54,22 +54,12 @@ impl Internal<Database> {
             .map_err(|error| Error::Fatal(format!("cannot sync the state: {error}")))
     }
 
-    /// Whether this leader is sending a snapshot, which a change of the voters would restart.
-    pub fn is_sending_snapshot(&self) -> bool {
-        self.inner.consensus.transfers.is_running()
-    }
-
     /// Removes a voter or a learner.
     pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
         self.change(move |raft| async move { raft.remove_node(id).await }).await
     }
 
-    /// Hands the lead to another voter, before this member leaves or stops.
-    pub async fn transfer_leadership(&self) -> Result<(), Error> {
-        self.transfer_leadership_to(&BTreeSet::new()).await
-    }
-
-    /// Hands the lead to one of the `preferred` voters if possible.
+    /// Transfers leadership to another voter: one of the `preferred`, if that is possible.
     pub async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
         let preferred = preferred.clone();
         let transfer =

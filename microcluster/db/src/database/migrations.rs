@@ -302,7 +302,7 @@ impl Internal<Database> {
             start += &guard(&upgrade);
         }
         let first_line = 1 + start.matches('\n').count();
-        match upgrader.internal().script(script(start, &texts, &upgrade.to)).await {
+        match upgrader.script(script(start, &texts, &upgrade.to)).await {
             Ok(_) => Ok(true),
             Err(Error::Fenced { .. }) if is_fenced => Ok(false),
             Err(Error::Constraint { message, .. }) if !is_fenced && message.ends_with(GUARDED) => Ok(false),

@@ -82,13 +82,13 @@ pub enum OpenError {
 
 impl Database {
     async fn start(options: Options) -> Result<Database, OpenError> {
-        let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime, supervisor } =
-            options;
+        let Options { dir, node_id, is_member, connector, timings, budgets, runtime, supervisor, .. } = options;
         let folder = dir.clone();
         let (log, state_machine) = blocking("open", move || open_files(dir, node_id, is_member, budgets))
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))??;
         let (shared, writer) = (Arc::clone(state_machine.shared()), Arc::clone(state_machine.writer()));
+        shared.clock.set_compared(!options.compares_clocks);
         let (tasks, cancelled) = (TaskTracker::new(), CancellationToken::new());
         let own_tasks = OwnTasks::new(tasks.clone(), runtime.clone(), supervisor.clone());
         let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
@@ -122,7 +122,7 @@ impl Database {
         let watch_files = supervisor
             .restarting("database files", &files, |(log, shared, writer), task| watch_files(log, shared, writer, task));
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_files));
-        let replica_check = ReplicaCheck::new(Arc::clone(&shared), cancelled.clone());
+        let replica_check = ReplicaCheck::new(Arc::clone(&shared), log.clone(), cancelled.clone());
         // A restart would lose the request, and leave a suspect replica unchecked.
         own_tasks.spawn_critical("replica check", Arc::clone(&replica_check).check_on_request());
         own_tasks.spawn_restarting("WAL size", &cancelled, &files, |(_, shared, writer), _| async move {
@@ -163,14 +163,14 @@ impl Database {
             forwarder,
             transactions,
             service,
-            internal_schema,
+            internal_schema: options.internal_schema,
             replica_check,
             reads: ReadScheduler::default(),
             streams: ReadScheduler::of_streams(),
             schema_check: OnceLock::new(),
-            credential_tables: OnceLock::new(),
+            credential_tables: options.credential_tables,
             open_transactions: Arc::default(),
-            journals: OnceLock::new(),
+            journals: options.journals,
             tasks,
             own_tasks,
             cancelled,

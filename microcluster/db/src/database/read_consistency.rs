@@ -111,12 +111,6 @@ impl Internal<Database> {
         Box::new(self.inner.shared.gate.enter_as_writer())
     }
 
-    /// Checks the current request's access, as a read does. Call this after serving the replica's data from memory.
-    pub async fn check_read_access(&self) -> Result<(), Error> {
-        let Some(check) = self.0.check_read() else { return Ok(()) };
-        check.await
-    }
-
     /// Confirms that the leader has a quorum, and returns the index that a linearizable read would wait for.
     pub fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(self.inner.forwarder.read_index())

@@ -8,7 +8,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::file_watch::missing_file;
 use crate::entry::Error;
+use crate::log::LogStore;
 use crate::state::disk::corruption::Fault;
 use crate::state::verification::scrub;
 use crate::state::{Findings, Replica};
@@ -21,6 +23,7 @@ const ACTION: &str = "check its database";
 /// Runs one check at a time, and shares its result among the callers.
 pub struct ReplicaCheck {
     shared: Arc<Replica>,
+    log: LogStore,
     cancelled: CancellationToken,
     latest: watch::Sender<Option<Checked>>,
 }
@@ -32,15 +35,16 @@ struct Checked {
 }
 
 impl ReplicaCheck {
-    pub(super) fn new(shared: Arc<Replica>, cancelled: CancellationToken) -> Arc<ReplicaCheck> {
-        Arc::new(ReplicaCheck { shared, cancelled, latest: watch::Sender::default() })
+    pub(super) fn new(shared: Arc<Replica>, log: LogStore, cancelled: CancellationToken) -> Arc<ReplicaCheck> {
+        Arc::new(ReplicaCheck { shared, log, cancelled, latest: watch::Sender::default() })
     }
 
     /// Verifies all pages, and runs SQLite's integrity check.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the replica is corrupt.
+    /// [`Error::Damaged`] if the replica is corrupt, or has lost a file.
     pub async fn run(&self) -> Result<Findings, Error> {
+        self.check_files().await?;
         let mut latest = self.latest.subscribe();
         let is_recent = latest.borrow().as_ref().is_some_and(|checked| Instant::now() < checked.valid_until);
         if !is_recent && self.shared.corruption.of_state().is_none() {
@@ -56,6 +60,14 @@ impl ReplicaCheck {
         }
         let findings = latest.borrow().as_ref().map(|checked| checked.findings.clone());
         findings.ok_or(Error::Busy { detail: "the database file has just been replaced" })?.map_err(Error::Fatal)
+    }
+
+    /// Fails unless the files of the log and the state are in their places at this moment.
+    pub(super) async fn check_files(&self) -> Result<(), Error> {
+        match missing_file(&self.log, &self.shared).await {
+            Ok(missing) => missing.map_or(Ok(()), |message| Err(Error::Damaged { message })),
+            Err(error) => Err(Error::Fatal(error.to_string())),
+        }
     }
 
     /// Returns the findings of a check once they have other mismatches than `known`.

@@ -100,7 +100,7 @@ impl Internal<Verification> {
 }
 
 /// What the members have reported for one log index.
-struct Digests {
+pub struct Digests {
     index: u64,
     digests: Vec<(NodeId, Peer, Result<Digest, String>)>,
     findings: BTreeMap<NodeId, Findings>,
@@ -113,7 +113,8 @@ struct Digests {
 
 impl Digests {
     /// Counts a member as corrupt if it has an index mismatch that another one lacks.
-    fn with_indexes(mut self) -> Digests {
+    #[must_use]
+    pub fn with_indexes(mut self) -> Digests {
         for (id, _, digest) in &mut self.digests {
             let Some(own) = self.findings.get(id) else { continue };
             if let Some(mismatch) = self.findings.values().find_map(|other| own.mismatch_absent_from(other)) {
@@ -121,6 +122,11 @@ impl Digests {
             }
         }
         self
+    }
+
+    /// The member whose rows stand for those of `id`: itself or, if it has diverged, a voter that has not.
+    pub fn substitute(&self, id: NodeId) -> NodeId {
+        *self.voters.difference(&self.diverged).next().filter(|_| self.diverged.contains(&id)).unwrap_or(&id)
     }
 
     /// The digests of the members whose rows were read.
@@ -167,7 +173,7 @@ impl Digests {
     }
 
     /// The result of [`Digests::judge`], with its details.
-    fn comparison(&self, right: Option<NodeId>) -> Comparison {
+    pub fn comparison(&self, right: Option<NodeId>) -> Comparison {
         let verification = self.judge(right);
         let sound =
             self.findings.iter().filter(|(id, _)| verification.internal().verdict(**id) == Some(&Verdict::Same));
@@ -180,7 +186,7 @@ impl Digests {
     }
 
     /// Compares each member with the `right` one, or else with the majority.
-    fn judge(&self, right: Option<NodeId>) -> Verification {
+    pub fn judge(&self, right: Option<NodeId>) -> Verification {
         let (digests, done) = (&self.digests, self.done());
         let digest = right.map_or_else(|| self.majority(), |right| done.get(&right).copied()).cloned();
         // Members that have all missed the same write are equal, but not correct.
@@ -211,28 +217,7 @@ impl Database {
     /// # Errors
     /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
     pub async fn verify(&self) -> Result<Verification, Error> {
-        Ok(self.internal().compare(true).await?.verification)
-    }
-
-    async fn digests(&self) -> Result<Digests, Error> {
-        let (index, _) = self.submit(Body::Mark, None).await?;
-        let nodes = self.status().nodes;
-        let questions = nodes.into_iter().map(|(id, peer)| async move {
-            let progress = || self.progress_towards(id, &peer, index);
-            let digest = unless_stalled(STALL_MAX, progress, self.digest_of(id, &peer, index)).await;
-            (id, peer, digest.unwrap_or(Ok(Digest::Pending)))
-        });
-        let (mut digests, mut findings) = (join_all(questions).await, BTreeMap::new());
-        for (id, peer, digest) in digests.iter_mut().filter(|(_, _, digest)| matches!(digest, Ok(Digest::Done(_)))) {
-            match self.findings_of(*id, peer, index).await {
-                Ok(found) => findings.extend(found.map(|found| (*id, found))),
-                Err(reason) => *digest = Err(reason),
-            }
-        }
-        let (voters, diverged, table_sums) = (self.status().voters, BTreeSet::new(), BTreeMap::new());
-        let mut digests = Digests { index, digests, findings, voters, diverged, table_sums };
-        self.add_divergences(&mut digests).await;
-        Ok(digests)
+        Ok(self.internal().digests().await?.with_indexes().judge(None))
     }
 
     async fn add_divergences(&self, all: &mut Digests) {
@@ -276,6 +261,28 @@ impl Database {
             Ok(Reply::Findings(Some(findings))) => Ok(Some(findings)),
             Ok(_) => Err("it no longer has the result of its integrity check".to_owned()),
             Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn tell_verdict(&self, index: u64, id: NodeId, peer: &Peer, verdict: &Verdict) {
+        let is_own = id == self.inner.service.node_id;
+        let call = match verdict {
+            Verdict::Damaged(reason) if is_own => {
+                return self.inner.shared.corruption.report_comparison(reason.clone());
+            }
+            Verdict::Damaged(reason) => Call::Damaged(reason.clone()),
+            Verdict::Different => {
+                let reason = format!("its content differed from that of the other members at log entry {index}");
+                tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
+                if is_own {
+                    return self.inner.service.condemn(&reason);
+                }
+                Call::Condemn(reason)
+            }
+            Verdict::Same | Verdict::Unknown(_) => return,
+        };
+        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, call, ResponseTimeout::REQUEST).await {
+            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong or corrupt");
         }
     }
 
@@ -328,73 +335,31 @@ impl Database {
 
 /// Compares replicas, and has wrong ones rebuilt.
 impl Internal<Database> {
-    /// As [`Database::verify`]. During an upgrade of SQLite, each member has indexed other rows with the new version,
-    /// so the caller turns `compares_indexes` off.
-    pub async fn compare(&self, compares_indexes: bool) -> Result<Comparison, Error> {
-        let digests = self.digests().await?;
-        let digests = if compares_indexes { digests.with_indexes() } else { digests };
-        Ok(digests.comparison(None))
+    /// Has all members report on their replicas at one log index.
+    pub async fn digests(&self) -> Result<Digests, Error> {
+        let (index, _) = self.submit(Body::Mark, None).await?;
+        let nodes = self.status().nodes;
+        let questions = nodes.into_iter().map(|(id, peer)| async move {
+            let progress = || self.progress_towards(id, &peer, index);
+            let digest = unless_stalled(STALL_MAX, progress, self.digest_of(id, &peer, index)).await;
+            (id, peer, digest.unwrap_or(Ok(Digest::Pending)))
+        });
+        let (mut digests, mut findings) = (join_all(questions).await, BTreeMap::new());
+        for (id, peer, digest) in digests.iter_mut().filter(|(_, _, digest)| matches!(digest, Ok(Digest::Done(_)))) {
+            match self.findings_of(*id, peer, index).await {
+                Ok(found) => findings.extend(found.map(|found| (*id, found))),
+                Err(reason) => *digest = Err(reason),
+            }
+        }
+        let (voters, diverged, table_sums) = (self.status().voters, BTreeSet::new(), BTreeMap::new());
+        let mut digests = Digests { index, digests, findings, voters, diverged, table_sums };
+        self.add_divergences(&mut digests).await;
+        Ok(digests)
     }
 
-    /// Like [`Database::verify`], but the rows of the member `right` count as correct, and indexes are not compared. If
-    /// `right` has diverged, the rows of a voter that has not diverged count as correct instead.
-    pub async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
-        let digests = self.digests().await?;
-        let substitute =
-            digests.voters.difference(&digests.diverged).next().filter(|_| digests.diverged.contains(&right));
-        Ok(digests.judge(Some(*substitute.unwrap_or(&right))))
-    }
-
-    /// Compares the members at one log index with their majority, and with the member `right`.
-    pub async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Comparison), Error> {
-        let digests = self.digests().await?.with_indexes();
-        Ok((digests.judge(None), digests.comparison(Some(right))))
-    }
-
-    /// Tells the members that this comparison shows to be wrong to rebuild themselves.
-    pub async fn condemn(&self, verification: &Verification) {
-        let index = verification.index;
-        let mut calls = Vec::new();
-        for (id, peer, verdict) in &verification.members {
-            let is_wrong = verification.internal().wrong().any(|(wrong, ..)| wrong == id);
-            calls.push(async move {
-                let reason = match verdict {
-                    Verdict::Damaged(reason) => {
-                        return self.report_corruption(*id, peer, reason.clone()).await;
-                    }
-                    Verdict::Different if is_wrong => {
-                        format!("its content differed from that of the other members at log entry {index}")
-                    }
-                    _ => return,
-                };
-                self.condemn_member(*id, peer, reason).await;
-            });
-        }
-        join_all(calls).await;
-    }
-
-    /// Tells a member that its replica is corrupt. It then asks the leader for a permit to be rebuilt.
-    pub async fn report_corruption(&self, id: NodeId, peer: &Peer, reason: String) {
-        if id == self.inner.service.node_id {
-            return self.inner.shared.corruption.report_comparison(reason);
-        }
-        if let Err(error) =
-            self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), ResponseTimeout::REQUEST).await
-        {
-            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is corrupt");
-        }
-    }
-
-    /// Tells one member to move its database aside and rebuild it from the others.
-    async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
-        tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
-        if id == self.inner.service.node_id {
-            return self.inner.service.condemn(&reason);
-        }
-        if let Err(error) =
-            self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), ResponseTimeout::REQUEST).await
-        {
-            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
-        }
+    /// Tells these members their verdicts at the log entry `index`. One that differs rebuilds itself from the others.
+    /// A corrupt one first asks the leader for a permit.
+    pub async fn condemn(&self, index: u64, members: Vec<&(NodeId, Peer, Verdict)>) {
+        join_all(members.into_iter().map(|(id, peer, verdict)| self.tell_verdict(index, *id, peer, verdict))).await;
     }
 }

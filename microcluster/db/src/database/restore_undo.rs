@@ -80,6 +80,13 @@ impl Database {
         state_file::remove(&path(state_files::REPLACED))
     }
 
+    /// Removes the state that was set aside.
+    fn forget_earlier(&self) -> io::Result<()> {
+        let prefix = state_files::EARLIER_PREFIX;
+        self.remove_replaced(prefix)?;
+        ignore_missing(fs::remove_file(self.state_dir().join(format!("{prefix}{}", state_files::REPLACED_CREDENTIALS))))
+    }
+
     /// Gives the files of a replaced state another prefix, in place of those that have it.
     fn rename_replaced(&self, from: &str, to: &str) -> io::Result<()> {
         self.remove_replaced(to)?;
@@ -133,7 +140,7 @@ impl Internal<Database> {
         is_kept
     }
 
-    /// Removes the files of an unfinished restore, which would otherwise use disk space permanently.
+    /// Removes the files that only a running restore needs, which would otherwise use disk space permanently.
     pub fn forget_unreplaced(&self) -> io::Result<()> {
         let held = self.state_dir().join(HELD);
         self.forget_earlier()?;
@@ -184,12 +191,5 @@ impl Internal<Database> {
     /// Reverts [`set_replaced_aside`](Self::set_replaced_aside), after that restore was rolled back.
     pub fn bring_back_earlier(&self) -> io::Result<()> {
         self.rename_replaced(state_files::EARLIER_PREFIX, "")
-    }
-
-    /// Removes the state that was set aside.
-    pub fn forget_earlier(&self) -> io::Result<()> {
-        let prefix = state_files::EARLIER_PREFIX;
-        self.remove_replaced(prefix)?;
-        ignore_missing(fs::remove_file(self.state_dir().join(format!("{prefix}{}", state_files::REPLACED_CREDENTIALS))))
     }
 }

@@ -6,7 +6,7 @@ use super::{Consistency, Database};
 use crate::entry::{Error, Permissions, QueryResult, Statement, Value};
 use crate::state::reads::local_queries;
 use crate::state::{Read, Reader};
-use crate::support::internal_handle::{AsInternal, Internal};
+use crate::support::internal_handle::Internal;
 
 impl Database {
     /// Returns a handle for the daemon's own reads.
@@ -16,15 +16,19 @@ impl Database {
         database
     }
 
+    /// Whether the handle may only read. Its SQL never goes to the leader, where it would delay writes.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.caller.permissions.as_deref().is_some_and(Permissions::is_read_only)
+    }
+
     pub(super) fn check_may_write(&self) -> Result<(), Error> {
-        if self.internal().is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
+        if self.is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
     }
 
     /// Runs `sql` on the local replica if it only reads, as [`local_queries::read`] does for an unrestricted
     /// handle.
     pub(super) async fn read_restricted(&self, sql: &str, parameters: Vec<Value>) -> Result<Read, Error> {
-        let (permissions, text, is_read_only) =
-            (self.caller.permissions.clone(), sql.to_owned(), self.internal().is_read_only());
+        let (permissions, text, is_read_only) = (self.caller.permissions.clone(), sql.to_owned(), self.is_read_only());
         let read = move |reader: &Reader| {
             reader.restricted(permissions.as_ref(), &text, |sql| {
                 match local_queries::read_on(reader, sql, &parameters)? {
@@ -55,17 +59,12 @@ impl Internal<Database> {
     /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
     pub fn restricted(&self, permissions: Permissions) -> Database {
         let mut database = self.0.clone();
-        database.caller.permissions = Some(Arc::new(permissions.protect(self.journals())));
+        database.caller.permissions = Some(Arc::new(permissions.protect(self.inner.journals.iter())));
         database
     }
 
-    /// Whether the handle has SQL permissions.
-    pub fn is_restricted(&self) -> bool {
-        self.caller.permissions.is_some()
-    }
-
-    /// Whether the handle may only read. Its SQL never goes to the leader, where it would delay writes.
-    pub fn is_read_only(&self) -> bool {
-        self.caller.permissions.as_ref().is_some_and(|permissions| permissions.is_read_only())
+    /// The permissions of a restricted handle.
+    pub fn permissions(&self) -> Option<&Permissions> {
+        self.caller.permissions.as_deref()
     }
 }

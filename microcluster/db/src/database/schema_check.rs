@@ -33,13 +33,6 @@ impl Internal<Database> {
         self.inner.schema_check.get_or_init(|| check);
     }
 
-    /// Each table with a foreign key whose parent does not exist, and the name of that parent.
-    pub async fn dangling_foreign_keys(&self) -> Result<Vec<(String, String)>, Error> {
-        let sql = "SELECT child.name, key.\"table\" FROM sqlite_schema child, pragma_foreign_key_list(child.name) key
-            WHERE child.type = 'table' AND lower(key.\"table\") NOT IN (SELECT lower(name) FROM sqlite_schema)";
-        self.query_as(Consistency::Local, sql, ()).await
-    }
-
     /// Fails if the schema would violate the condition after these statements.
     pub async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
         let check = self.inner.schema_check.get().filter(|_| parts.iter().any(|part| may_violate(&part.sql)));

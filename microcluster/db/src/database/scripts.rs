@@ -1,27 +1,14 @@
 //! Executes SQL scripts from the CLI and REST clients as one transaction.
 
-use std::borrow::Cow;
-
 use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
-use super::{Consistency, Database, WriteForm};
+use super::{Consistency, Database, WriteForm, WriteOptions};
 use crate::entry::{Body, Error, Parameters, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
 use crate::state::Read;
 use crate::state::reads::local_queries;
-use crate::support::internal_handle::{AsInternal, Internal};
-
-impl Internal<Database> {
-    /// Like [`Database::sql`], without a copy of the text.
-    pub fn owned_sql(
-        &self,
-        text: Statement,
-        consistency: Consistency,
-    ) -> impl Future<Output = Result<Vec<QueryResult>, Error>> + Send {
-        self.run_script(text.sql.into(), text.parameters, consistency)
-    }
-}
+use crate::support::internal_handle::AsInternal;
 
 impl Database {
     /// Executes a script of statements without parameters, in one transaction.
@@ -44,23 +31,13 @@ impl Database {
         parameters: Vec<Value>,
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
-        self.run_script(sql.into(), parameters.into_values(sql)?, consistency).await
-    }
-
-    async fn run_script(
-        &self,
-        text: Cow<'_, str>,
-        parameters: Vec<Value>,
-        consistency: Consistency,
-    ) -> Result<Vec<QueryResult>, Error> {
-        let sql = without_end(&text)?;
+        let (parameters, sql) = (parameters.into_values(sql)?, without_end(sql)?);
         self.note_tables([sql]);
         let verb = Verb::of(sql);
         // One statement that changes rows needs neither the checks nor the splitting below.
-        if verb.changes_rows() && !parameters.is_empty() && is_single(sql) && !self.internal().is_read_only() {
-            let (length, mut sql) = (sql.len(), text.into_owned());
-            sql.truncate(length);
-            return Ok(self.submit(Body::Statements([Statement { sql, parameters }].into()), None).await?.1);
+        if verb.changes_rows() && !parameters.is_empty() && is_single(sql) && !self.is_read_only() {
+            let statement = Statement { sql: sql.to_owned(), parameters };
+            return Ok(self.submit(Body::Statements([statement].into()), None).await?.1);
         }
         check_effect(std::iter::once(sql))?;
         if !parameters.is_empty()
@@ -71,7 +48,7 @@ impl Database {
         if !verb.writes() {
             self.reach(consistency).await?;
             let values = parameters.clone();
-            let read = if self.internal().is_restricted() {
+            let read = if self.caller.permissions.is_some() {
                 Box::pin(self.read_restricted(sql, values)).await
             } else {
                 let text = sql.to_owned();
@@ -84,10 +61,16 @@ impl Database {
         }
         // Boxed, so that the future of a read stays small.
         if parameters.is_empty() {
-            Box::pin(self.internal().script(sql.to_owned())).await
+            Box::pin(self.script(sql.to_owned())).await
         } else {
             Box::pin(self.batch(vec![Statement { sql: sql.to_owned(), parameters }])).await
         }
+    }
+
+    /// Executes a script that is known to write, in one transaction.
+    pub(crate) async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
+        let options = WriteOptions { is_checked: true, ..WriteForm::Script.into() };
+        self.internal().write(vec![Statement::new(script)], options).await
     }
 }
 

@@ -9,27 +9,28 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::Database;
+use super::{Database, Inner};
 use crate::entry::NodeId;
 use crate::raft::network::progress::steps_of;
-use crate::state::{Condition, free_bytes, state_file};
+use crate::state::activity::RunningWorkUnit;
+use crate::state::{free_bytes, state_file};
 use crate::support::internal_handle::Internal;
 use crate::support::latencies::RawHistogram;
 use crate::support::progress::{Progress, Steps};
 use crate::support::state_files;
-use crate::support::tasks::{blocking, join_all};
+use crate::support::tasks::join_all;
 use crate::write::LockMetrics;
-
-/// How long Raft's task may take to tell its commit index. It is late when it waits for the disk.
-const COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Figures of this member's database.
 #[derive(Debug)]
 pub struct Stats {
-    /// `None` if Raft's task is busy.
-    pub commit_index: Option<u64>,
+    pub commit_index: u64,
+    /// The term and the index of the last entry in the log. Of two logs, the greater pair is the newer one.
+    pub log_end: (u64, u64),
     /// How many entries each follower lacks, while this member leads.
     pub lag: BTreeMap<NodeId, u64>,
+    /// Whether this leader is sending a snapshot, which a change of the voters would restart.
+    pub is_sending_snapshot: bool,
     /// How often this member became a candidate since it was opened.
     pub candidacies: u64,
     /// How many of these followed the loss of a leader.
@@ -37,14 +38,26 @@ pub struct Stats {
     pub log_bytes: u64,
     /// How long the syncs of the log took.
     pub sync_times: RawHistogram,
-    pub disk: Disk,
+    /// The size of the write-ahead log and what holds it, if that needs attention.
+    pub large_wal: Option<String>,
     /// How many transactions and plain writes wait here for the write lock.
     pub waiting_writes: usize,
     pub write_lock: Arc<LockMetrics>,
+    /// The statements and transactions that are running.
+    pub running: Vec<RunningWorkUnit>,
+    /// How many sessions are in a transaction.
+    pub open_transactions: usize,
+    /// How many writes have been slow.
+    pub slow_writes: u64,
+    /// How many transactions have failed with [`Error::ResultMismatch`](crate::Error::ResultMismatch).
+    pub result_mismatches: u64,
+    /// How many sessions have returned to their pool with a transaction or a changed setting.
+    pub session_resets: u64,
 }
 
 /// The state and the disk below it.
 #[derive(Debug, Default)]
+#[allow(missing_docs)]
 pub struct Disk {
     /// The state file and its write-ahead log.
     pub state_bytes: u64,
@@ -59,27 +72,9 @@ pub struct Disk {
 
 /// Reports what the member has stored and is doing.
 impl Internal<Database> {
-    /// The term and the index of the last entry in this member's log. Of two logs, the greater pair is the newer one.
-    pub fn log_end(&self) -> (u64, u64) {
-        self.inner.log.ends().1.map_or((0, 0), |last| (last.leader_id.term, last.index))
-    }
-
     /// Starts a check of the disk that writes nothing. A hung or read-only disk then shows as it does after a write.
     pub fn probe_disk(&self) {
         self.inner.log.probe();
-    }
-
-    /// Whether this member knows of nothing that would delay or reject an application's next write.
-    pub fn has_unhindered_writes(&self) -> bool {
-        let consensus = &self.inner.consensus;
-        consensus.condition() == Condition::default()
-            && consensus.lag().is_none()
-            && self.inner.shared.disk.failures().is_empty()
-            && self.waiting_writes() == 0
-    }
-
-    fn waiting_writes(&self) -> usize {
-        self.inner.transactions.waiting() + self.inner.service.sequencer.waiting()
     }
 
     /// The long steps of this member.
@@ -98,29 +93,36 @@ impl Internal<Database> {
         join_all(calls).await
     }
 
-    /// Reads the figures. Needs no other member.
-    pub async fn stats(&self) -> Stats {
-        let inner = &self.inner;
-        let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
-        let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());
-        let lag = stored.into_iter().map(|(id, stored)| (id, last.saturating_sub(stored))).collect();
-        let dir = inner.service.dir.join(state_files::STATE);
+    /// Reads the figures from memory.
+    pub fn stats(&self) -> Stats {
+        let Inner { consensus, log, shared, service, transactions, .. } = &**self.inner;
+        let (last, stored) = (self.status().last_log_index, consensus.stored_by_followers());
+        let applied = *shared.applied.borrow();
         Stats {
-            commit_index: position.ok().flatten().map(|(_, committed)| committed.map_or(0, |log_id| log_id.index)),
-            lag,
-            unplanned_candidacies: inner.consensus.leadership.unplanned_candidacies.load(Ordering::Relaxed),
-            candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),
-            log_bytes: inner.log.stats().bytes,
-            sync_times: inner.log.sync_times().clone(),
-            waiting_writes: self.waiting_writes(),
-            write_lock: Arc::clone(&inner.service.sequencer.metrics),
-            disk: blocking("disk space", move || Disk::of(&dir)).await.unwrap_or_default(),
+            commit_index: log.committed().max(applied),
+            log_end: log.ends().1.map_or((0, 0), |last| (last.leader_id.term, last.index)),
+            lag: stored.into_iter().map(|(id, stored)| (id, last.saturating_sub(stored))).collect(),
+            is_sending_snapshot: consensus.transfers.is_running(),
+            unplanned_candidacies: consensus.leadership.unplanned_candidacies.load(Ordering::Relaxed),
+            candidacies: consensus.leadership.candidacies.load(Ordering::Relaxed),
+            log_bytes: log.stats().bytes,
+            sync_times: log.sync_times().clone(),
+            large_wal: shared.wal.report(&shared.activity),
+            waiting_writes: transactions.waiting() + service.sequencer.waiting(),
+            write_lock: Arc::clone(&service.sequencer.metrics),
+            running: shared.activity.list(),
+            open_transactions: Arc::strong_count(&self.inner.open_transactions) - 1,
+            slow_writes: shared.activity.slow_writes(),
+            result_mismatches: transactions.mismatches(),
+            session_resets: shared.activity.session_resets(),
         }
     }
 }
 
 impl Disk {
-    fn of(dir: &Path) -> Disk {
+    /// Measures the database in `database_dir`. Blocks for as long as the disk does.
+    pub fn of(database_dir: &Path) -> Disk {
+        let dir = &database_dir.join(state_files::STATE);
         let state = state_file::existing(dir).ok().flatten();
         let wal_bytes = state.as_deref().map_or(0, state_file::wal_bytes);
         let state_bytes = state.as_deref().map_or(0, state_file::bytes) + wal_bytes;

@@ -11,7 +11,10 @@
 //! | the leader | all members | at each heartbeat |
 //! | any member | the members concerned | before a change of the voters or the leader, and for `status` |
 //!
-//! Elections keep their own timers, and the transport decides how long a single call waits (`network/peer_timeout`).
+//! A member judges itself by its `Condition`, which includes its [`Lag`]. Its report, `status` and `/readyz` read that.
+//!
+//! Elections keep their own timers. The transport decides only how long a single call waits (`network/peer_timeout`),
+//! and tells the table for how long each peer has been unresponsive.
 
 mod clocks;
 mod lag;

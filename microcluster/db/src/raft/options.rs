@@ -1,5 +1,6 @@
 //! The options for opening a database.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -23,6 +24,12 @@ pub struct Options {
     pub connector: Arc<dyn PeerConnector>,
     /// The migrations of the cluster's internal tables: an append-only list of SQL scripts, applied at bootstrap.
     pub internal_schema: Vec<&'static str>,
+    /// The tables whose rows no dump has.
+    pub credential_tables: Vec<String>,
+    /// The tables in which drivers record migrations, in lower case.
+    pub journals: BTreeSet<String>,
+    /// Whether the application's calls that need a quorum wait for the first `correct_time`.
+    pub compares_clocks: bool,
     pub timings: Timings,
     pub budgets: Budgets,
     /// The runtime for Raft and its connections.

@@ -47,6 +47,8 @@ pub enum Fact {
     YieldsLeadership,
     /// The member does not catch up with the leader in time for a linearizable read.
     Lagging,
+    /// The member's report says that it does not keep up with the log. The detail says why.
+    Slow,
 }
 
 /// Something that only a fit member does.
@@ -108,6 +110,8 @@ impl Fact {
             // The upgrade chooses the successor, because only it knows which members serve.
             Fact::YieldsLeadership => &[Lead],
             Fact::Lagging => &[Serve, ReportReady, FinishStart],
+            // All members may be slow, so only a comparison of their reports has consequences.
+            Fact::Slow => &[],
         }
     }
 
@@ -128,7 +132,8 @@ impl Fact {
             | Fact::Stalled
             | Fact::WaitsForUpgrade
             | Fact::YieldsLeadership
-            | Fact::Lagging => false,
+            | Fact::Lagging
+            | Fact::Slow => false,
         }
     }
 }
@@ -185,7 +190,7 @@ impl Impairment {
             Fact::Shortage => "cannot apply a committed write",
             Fact::Stalled => "has a stalled disk",
             Fact::WaitsForUpgrade | Fact::YieldsLeadership => "waits for an upgrade",
-            Fact::Lagging => &self.detail,
+            Fact::Lagging | Fact::Slow => &self.detail,
         };
         predicate.to_owned()
     }
@@ -208,7 +213,8 @@ impl fmt::Display for Impairment {
             | Fact::UnwritableLog
             | Fact::Stalled
             | Fact::YieldsLeadership
-            | Fact::Lagging => write!(f, "this member {}", self.predicate()),
+            | Fact::Lagging
+            | Fact::Slow => write!(f, "this member {}", self.predicate()),
         }
     }
 }
@@ -230,7 +236,7 @@ mod tests {
     ];
 
     /// A letter for each permitted duty, in the order of [`DUTIES`]. The last three are released checks.
-    const TRUTH_TABLE: [(Fact, &str); 15] = [
+    const TRUTH_TABLE: [(Fact, &str); 16] = [
         (Fact::DiskFull, "c....psrf"),
         (Fact::Condemned, "........."),
         (Fact::LostFile, "c........"),
@@ -246,6 +252,7 @@ mod tests {
         (Fact::WaitsForUpgrade, "clkvtp.r."),
         (Fact::YieldsLeadership, "c.kvtpsrf"),
         (Fact::Lagging, "clkvtp..."),
+        (Fact::Slow, "clkvtpsrf"),
     ];
 
     fn permitted(facts: &[Fact]) -> String {

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::harness::{Cluster, number};
-use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Consistency, Error, Transaction, TransactionBehavior};
 
@@ -15,7 +14,7 @@ use crate::{Consistency, Error, Transaction, TransactionBehavior};
 async fn a_closure_sees_of_the_connection_what_apply_sees() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.internal().script("CREATE TABLE t(id INTEGER PRIMARY KEY); CREATE TABLE u(a, b)".to_owned()).await.unwrap();
+    db.script("CREATE TABLE t(id INTEGER PRIMARY KEY); CREATE TABLE u(a, b)".to_owned()).await.unwrap();
     db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (70), (71)", ())).await.unwrap();
     let reported = db.local_transaction(|tx| {
         tx.execute("INSERT INTO u VALUES (last_insert_rowid(), changes())", ())?;
@@ -54,7 +53,7 @@ async fn a_failed_statement_leaves_no_trace_on_the_connection() {
             SELECT RAISE(FAIL, 'it stays');
         END;
         INSERT INTO t VALUES (10, 'taken'), (11, 'stays')";
-    cluster.db(1).internal().script(schema.to_owned()).await.unwrap();
+    cluster.db(1).script(schema.to_owned()).await.unwrap();
     let leader = cluster.leader().await;
     for id in [leader, 3 - leader] {
         // The large rows take over 5 s on a busy machine.
@@ -130,8 +129,7 @@ async fn a_read_of_a_closure_sees_nothing_of_the_transaction_before() {
 async fn the_buffered_rows_of_a_full_text_table_do_not_show() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.internal()
-        .script("CREATE VIRTUAL TABLE f USING fts5(body); CREATE TABLE seen(what, rowid_seen, changes_seen)".to_owned())
+    db.script("CREATE VIRTUAL TABLE f USING fts5(body); CREATE TABLE seen(what, rowid_seen, changes_seen)".to_owned())
         .await
         .unwrap();
     let in_closure = db.local_transaction(|tx| {
@@ -158,7 +156,7 @@ async fn defaults_and_checks_see_the_same_on_every_member() {
     let mut cluster = Cluster::new(3).await;
     let schema = "CREATE TABLE t(a, c DEFAULT (changes()), r DEFAULT (last_insert_rowid()), CHECK (changes() <> 5));
         CREATE TABLE u(id INTEGER PRIMARY KEY)";
-    cluster.db(1).internal().script(schema.to_owned()).await.unwrap();
+    cluster.db(1).script(schema.to_owned()).await.unwrap();
     cluster.wait_same().await;
     let leader = cluster.leader().await;
     let restarted = leader % 3 + 1;

@@ -51,7 +51,7 @@ async fn a_write_past_its_deadline_never_reaches_the_log() {
         assert_eq!((before.unwrap(), after.unwrap()), (1, 1), "the neighbours in its batch are not affected");
         let closure = db.local_transaction(move |tx| Ok(tx.execute(&in_closure, ()).unwrap_or_default())).await;
         let read = db.local_transaction(|tx| tx.query_row(ENDLESS, (), |row| row.get::<_, i64>(0))).await;
-        let many = db.internal().script("INSERT INTO t VALUES (zeroblob(10) || 'RECURSIVE');".repeat(250_000)).await;
+        let many = db.script("INSERT INTO t VALUES (zeroblob(10) || 'RECURSIVE');".repeat(250_000)).await;
         for error in [plain.map(drop), closure.map(drop), read.map(drop), many.map(drop)].map(Result::unwrap_err) {
             assert_matches!(error, Error::TooLong { limit: SHORT, .. });
         }
@@ -66,11 +66,10 @@ async fn a_write_past_its_deadline_never_reaches_the_log() {
 async fn the_deadline_covers_every_attempt_that_members_would_make() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE p(a PRIMARY KEY); CREATE TABLE c(a REFERENCES p)").await;
     let db = cluster.db(1).with_timeout(SHORT);
-    let error = db.internal().script(format!("INSERT INTO c VALUES (1); INSERT INTO p {ENDLESS}")).await.unwrap_err();
+    let error = db.script(format!("INSERT INTO c VALUES (1); INSERT INTO p {ENDLESS}")).await.unwrap_err();
     assert_matches!(error, Error::TooLong { .. });
     let keys = |count| format!("(SELECT json_group_object(value, 1) FROM json_each('[{}0]'))", "1,".repeat(count));
-    let error =
-        db.internal().script(format!("INSERT INTO p SELECT json_patch({0}, {0})", keys(100_000))).await.unwrap_err();
+    let error = db.script(format!("INSERT INTO p SELECT json_patch({0}, {0})", keys(100_000))).await.unwrap_err();
     assert_matches!(error, Error::TooLong { .. }, "a call that cannot be interrupted: {error:?}");
 }
 
@@ -245,7 +244,7 @@ fn a_leader_rolls_back_what_it_executed_and_could_not_commit() {
         let id = cluster.leader().await;
         let (leader, last) = (cluster.db(id), cluster.db(id).status().last_log_index);
         cluster.isolate(id);
-        let write = leader.internal().script("INSERT INTO t VALUES (1); CREATE TABLE lost(a)".to_owned());
+        let write = leader.script("INSERT INTO t VALUES (1); CREATE TABLE lost(a)".to_owned());
         let proposed = until("the entry is proposed", || async { leader.status().last_log_index > last });
         tokio::select! {
             written = write => panic!("{written:?}"),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
 use crate::harness::{Cluster, number, script, until};
-use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Error};
 
 /// A table whose generated columns each add `terms` to the next.
@@ -38,12 +37,12 @@ async fn deep_sql_is_rejected_in_reads_writes_and_transactions() {
         assert_too_deep(what, db.sql(&query, vec![], Consistency::Local).await);
         let text = query.clone();
         assert_too_deep(what, db.read(Consistency::Local, move |connection| connection.prepare(&text).map(drop)).await);
-        assert_too_deep(what, db.internal().script(format!("CREATE TABLE copy AS {query}")).await);
+        assert_too_deep(what, db.script(format!("CREATE TABLE copy AS {query}")).await);
         let text = query.clone();
         assert_too_deep(what, db.local_transaction(move |tx| tx.query(&text, (), |_| Ok(()))).await);
         assert_too_deep(what, db.begin().await.unwrap().execute(&format!("INSERT INTO t {query}"), ()).await);
     }
-    assert_too_deep("columns", db.internal().script(generated_columns(100, 900)).await);
+    assert_too_deep("columns", db.script(generated_columns(100, 900)).await);
     assert_eq!(number(&db, &subqueries(3, &sum(900))).await, 2_700, "ordinary depths work");
     script(&db, &format!("{}; INSERT INTO deep VALUES (0)", generated_columns(3, 900))).await.unwrap();
     cluster.assert_verified().await;

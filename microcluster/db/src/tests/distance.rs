@@ -39,10 +39,7 @@ fn a_distant_member_runs_transactions_next_to_busy_writers() {
     virtual_time::run(async || {
         let (cluster, _) = with_far_member(3, 3, 300).await;
         let (near, far) = (cluster.db(1), cluster.db(3));
-        near.internal()
-            .script("CREATE TABLE n(n); INSERT INTO n VALUES (0); CREATE TABLE t(a)".to_owned())
-            .await
-            .unwrap();
+        near.script("CREATE TABLE n(n); INSERT INTO n VALUES (0); CREATE TABLE t(a)".to_owned()).await.unwrap();
         let busy = async {
             loop {
                 near.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
@@ -75,7 +72,7 @@ fn a_transfer_prefers_the_voter_with_the_fastest_quorum() {
         let checks = [2, 3].map(|far| async move {
             let (cluster, _) = with_far_member(3, far, 200).await;
             let leader = cluster.leader().await;
-            cluster.db(leader).internal().transfer_leadership().await.unwrap();
+            cluster.db(leader).internal().transfer_leadership_to(&BTreeSet::new()).await.unwrap();
             assert_ne!(cluster.leader().await, far);
         });
         futures_util::future::join_all(checks).await;
@@ -134,7 +131,7 @@ fn a_transfer_prefers_the_preferred_voters() {
         let (cluster, _) = with_far_member(3, 2, 80).await;
         let leader = cluster.db(cluster.leader().await);
         (1..=3).for_each(|id| cluster.db(id).internal().prefer_leaders(BTreeSet::from([1, 2]), BTreeSet::new()));
-        leader.internal().transfer_leadership().await.unwrap();
+        leader.internal().transfer_leadership_to(&BTreeSet::new()).await.unwrap();
         assert_ne!(cluster.leader().await, 3, "although it has the fastest quorum");
     });
 }

@@ -87,7 +87,7 @@ fn followers_that_cannot_repeat_a_write_vote_but_do_not_outvote_the_leader() {
         assert_matches!(cluster.db(2).local_transaction(|_| Ok(())).await, Err(Error::Busy { .. }));
         cluster.db(2).execute("INSERT INTO other VALUES (1)", ()).await.unwrap();
 
-        let comparison = cluster.db(2).internal().compare(true).await.unwrap();
+        let comparison = cluster.db(2).internal().digests().await.unwrap().with_indexes().comparison(None);
         assert!(comparison.verification.internal().wrong().map(|(id, ..)| *id).eq([2, 3]), "{comparison:?}");
         assert_eq!(comparison.replicas[&2].tables, ["t".to_owned()].into());
 
@@ -228,7 +228,7 @@ fn a_diverged_leader_grants_the_application_no_lock_and_commits_none_of_its_tran
 
         assert_eq!(db.local_transaction(move |tx| tx.execute(insert, ())).await.unwrap(), 1);
         assert_eq!(number(&db, "SELECT count(*) FROM other").await, 1);
-        assert_eq!(db.internal().result_mismatches(), 0);
+        assert_eq!(db.internal().stats().result_mismatches, 0);
     });
 }
 

@@ -126,7 +126,7 @@ fn a_commit_that_differs_is_reported_as_committed_and_not_repeated() {
         let error = run(&mut cluster.db(1).session(), steps).await.unwrap_err();
         assert_matches!((error.error(), error.code()), (Error::ResultMismatch { write: 1 }, None), "{error}");
         assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM done").await, 4);
-        assert_eq!([1, 2].map(|id| cluster.db(id).internal().result_mismatches()), [2, 2]);
+        assert_eq!([1, 2].map(|id| cluster.db(id).internal().stats().result_mismatches), [2, 2]);
     });
 }
 
@@ -183,7 +183,7 @@ async fn survives(db: &Database, read: impl AsyncFnOnce(&mut Session), change: &
     let mut session = db.session();
     run(&mut session, "BEGIN").await.unwrap();
     read(&mut session).await;
-    db.internal().core().internal().script(change.to_owned()).await.unwrap();
+    db.internal().core().script(change.to_owned()).await.unwrap();
     let ended = run(&mut session, "INSERT INTO log VALUES (1); COMMIT").await;
     ended.inspect_err(|error| assert_eq!(error.code(), Some(ffi::SQLITE_BUSY_SNAPSHOT), "{error}")).is_ok()
 }

@@ -266,7 +266,7 @@ async fn what_is_too_large_is_rejected() {
         let select = "SELECT zeroblob(9000000) FROM (VALUES (1), (2), (3))";
         for (what, result) in [
             ("values", db.execute("INSERT INTO t VALUES (?1)", vec![Value::Blob(vec![0; 17 << 20])]).await.map(drop)),
-            ("text", db.internal().script(format!("SELECT 1 -- {}", "-".repeat(17 << 20))).await.map(drop)),
+            ("text", db.script(format!("SELECT 1 -- {}", "-".repeat(17 << 20))).await.map(drop)),
             ("what a write answers", db.batch(vec![Statement::new(rows)]).await.map(drop)),
             ("what a read answers", db.sql(select, vec![], Consistency::Local).await.map(drop)),
         ] {
@@ -332,7 +332,7 @@ fn members_with_slow_disks_can_transfer_leadership() {
         for id in 1..=3 {
             virtual_time::slow_down_log(id, Duration::from_millis(900));
         }
-        cluster.db(leader).internal().transfer_leadership().await.ok();
+        cluster.db(leader).internal().transfer_leadership_to(&Default::default()).await.ok();
         until("another one leads", async || cluster.leader().await != leader).await;
         let written = async || cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.is_ok();
         until("it takes writes", written).await;

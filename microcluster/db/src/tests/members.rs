@@ -300,7 +300,7 @@ fn the_leadership_can_be_handed_over() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         let leader = cluster.leader().await;
-        cluster.db(leader).internal().transfer_leadership().await.unwrap();
+        cluster.db(leader).internal().transfer_leadership_to(&Default::default()).await.unwrap();
         let now = cluster.leader().await;
         assert_ne!(now, leader);
         cluster.db(leader).execute("CREATE TABLE t(a)", ()).await.unwrap();

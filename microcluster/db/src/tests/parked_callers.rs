@@ -257,6 +257,9 @@ async fn open(dir: &std::path::Path, raft: &tokio::runtime::Handle) -> Database 
     }
     let options = crate::Options {
         supervisor: Default::default(),
+        credential_tables: Vec::new(),
+        journals: Default::default(),
+        compares_clocks: false,
         dir: dir.to_owned(),
         node_id: 1,
         is_member: false,

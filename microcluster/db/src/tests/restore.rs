@@ -39,13 +39,13 @@ fn a_restore_is_one_change_of_all_members() {
         let schema = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE INDEX i ON t(a);
         CREATE TABLE history(number INTEGER PRIMARY KEY, at INTEGER); CREATE VIRTUAL TABLE f USING fts5(text);
         INSERT INTO t(a) VALUES ('x'), ('y'); INSERT INTO f VALUES ('a word'); INSERT INTO history(at) VALUES (1)";
-        db.internal().script(schema.to_owned()).await.unwrap();
+        db.script(schema.to_owned()).await.unwrap();
         db.internal().core().execute("INSERT INTO core_cluster_example VALUES ('old')", ()).await.unwrap();
         let file = taken(&db).await;
         let later =
             "DELETE FROM t; INSERT INTO t(a) VALUES ('later'); INSERT INTO history(at) VALUES (2), (3); DROP TABLE f;
         DROP INDEX i; CREATE TABLE other(a)";
-        db.internal().script(later.to_owned()).await.unwrap();
+        db.script(later.to_owned()).await.unwrap();
         db.internal().core().execute("UPDATE core_cluster_example SET a = 'new'", ()).await.unwrap();
         let mut watch = cluster.db(3).watch_rows(["t"]);
 
@@ -86,7 +86,7 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let (away, db) = (leader % 3 + 1, cluster.db(leader));
-    db.internal().script("CREATE TABLE t(a); INSERT INTO t VALUES ('x')".to_owned()).await.unwrap();
+    db.script("CREATE TABLE t(a); INSERT INTO t VALUES ('x')".to_owned()).await.unwrap();
     let file = taken(&db).await;
     db.execute("UPDATE t SET a = 'later'", ()).await.unwrap();
     cluster.kill(away).await;
@@ -114,7 +114,7 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
 async fn a_restore_that_fails_changes_nothing() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.internal().script("CREATE TABLE t(a NOT NULL); INSERT INTO t VALUES (1)".to_owned()).await.unwrap();
+    db.script("CREATE TABLE t(a NOT NULL); INSERT INTO t VALUES (1)".to_owned()).await.unwrap();
     let file = taken(&db).await;
     db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
     let before = cluster.dump(1).await;

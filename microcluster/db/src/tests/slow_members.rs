@@ -45,8 +45,8 @@ fn a_slow_follower_leaves_the_others_their_throughput() {
             let after = throughput(&cluster).await;
             println!("{thread} with {ms} ms: {before:?} -> {after:?}");
             assert!((0..2).all(|member| after[member] * 10 >= before[member] * 7) && after[2] > 0);
-            assert_eq!(matches!(cluster.db(3).internal().lag(), Some(Lag::SlowDisk(_))), thread == LOG);
-            assert_eq!((cluster.db(2).internal().lag(), cluster.leader().await), (None, 1));
+            assert_eq!(matches!(cluster.db(3).inner.consensus.lag(), Some(Lag::SlowDisk(_))), thread == LOG);
+            assert_eq!((cluster.db(2).inner.consensus.lag(), cluster.leader().await), (None, 1));
             heal();
         }
     });
@@ -107,7 +107,7 @@ fn a_long_write_on_the_followers_is_no_loss_of_the_quorum() {
         while timeout(Duration::from_secs(1), write(&leader, 0)).await.is_ok() {}
         let error = write(&leader, 0).await.unwrap_err();
         assert_matches!(error, Error::Busy { detail } if detail.contains("long write"));
-        assert_eq!(cluster.db(2).internal().lag(), Some(Lag::LongWrite));
+        assert_eq!(cluster.db(2).inner.consensus.lag(), Some(Lag::LongWrite));
         (2..=3).for_each(|id| set_latency(id, WRITER, 0));
         assert!(read.await.unwrap() >= BACKLOG_ENTRIES_MAX as i64, "the read has waited");
     });

@@ -347,7 +347,7 @@ async fn the_last_numbers_can_be_set_but_for_the_clusters() {
     let db = cluster.db(1);
     let core = "CREATE TABLE core_cluster_members(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO core_cluster_members VALUES (9);
         DELETE FROM core_cluster_members; CREATE TABLE core_token_records(id INTEGER PRIMARY KEY AUTOINCREMENT)";
-    db.internal().core().internal().script(core.to_owned()).await.unwrap();
+    db.internal().core().script(core.to_owned()).await.unwrap();
     done(&db, "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (3)").await;
     for text in [
         "UPDATE sqlite_sequence SET seq = 40",

@@ -1,7 +1,6 @@
 //! The statistics of the query planner decide the order of rows, so they are part of the replicated state.
 
 use crate::harness::Cluster;
-use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Verdict};
 
 /// Two tables. By their statistics, the planner reads the smaller one first, and the order of the result becomes the
@@ -39,7 +38,7 @@ async fn join_on_members_that_differ_in_age(cluster: &mut Cluster, what: &str) {
 #[ignore = "slow"]
 async fn all_members_plan_alike_after_each_change_of_the_statistics() {
     let mut cluster = Cluster::new(3).await;
-    cluster.db(1).internal().script(SCHEMA.to_owned()).await.unwrap();
+    cluster.db(1).script(SCHEMA.to_owned()).await.unwrap();
     for (what, script, works) in [
         ("nothing known", "SELECT 1", true),
         ("analyzed", "ANALYZE", true),
@@ -59,7 +58,7 @@ async fn all_members_plan_alike_after_each_change_of_the_statistics() {
         ("nothing known again", "DELETE FROM sqlite_stat1", true),
         ("no table of statistics", "DROP TABLE sqlite_stat1", true),
     ] {
-        let done = cluster.db(2).internal().script(script.to_owned()).await;
+        let done = cluster.db(2).script(script.to_owned()).await;
         assert_eq!(done.is_ok(), works, "{what}: {done:?}");
         join_on_members_that_differ_in_age(&mut cluster, what).await;
     }
@@ -71,7 +70,7 @@ async fn a_closure_that_was_given_up_leaves_no_statistics() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let db = cluster.db(leader);
-    db.internal().script(format!("{SCHEMA}; ANALYZE")).await.unwrap();
+    db.script(format!("{SCHEMA}; ANALYZE")).await.unwrap();
     let given_up = db.local_transaction(|tx| {
         tx.execute("DELETE FROM a WHERE y > 3", ())?;
         tx.execute("ANALYZE", ())?;
@@ -89,10 +88,10 @@ async fn pragmas_about_statistics_do_nothing() {
     let db = cluster.db(1);
     let script = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, x); CREATE INDEX i ON t(x);
         INSERT INTO t(x) VALUES (1); ANALYZE";
-    db.internal().script(script.to_owned()).await.unwrap();
+    db.script(script.to_owned()).await.unwrap();
     db.execute("INSERT INTO t(x) SELECT id FROM t", ()).await.unwrap();
     for pragma in ["PRAGMA optimize", "PRAGMA optimize = 65538", "PRAGMA analysis_limit = 10"] {
-        db.internal().script(pragma.to_owned()).await.unwrap();
+        db.script(pragma.to_owned()).await.unwrap();
         db.local_transaction(move |tx| tx.execute(pragma, ())).await.unwrap();
     }
     let statistics = "SELECT stat FROM sqlite_stat1 WHERE idx = 'i'";

@@ -15,7 +15,7 @@ async fn the_state_file_shrinks_while_writes_continue() {
     let db = cluster.db(2);
     let schema = "CREATE TABLE t(a); CREATE TABLE small(a); INSERT INTO small VALUES ('x'), ('y'), ('z');
         DELETE FROM small WHERE a = 'x'";
-    db.internal().script(schema.to_owned()).await.unwrap();
+    db.script(schema.to_owned()).await.unwrap();
     for _ in 0..20 {
         db.execute("INSERT INTO t VALUES (zeroblob(400000))", ()).await.unwrap();
     }
@@ -48,7 +48,7 @@ async fn the_state_file_shrinks_while_writes_continue() {
 async fn a_member_without_room_takes_deletions_alone() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.internal().script("CREATE TABLE t(a); INSERT INTO t VALUES (1), (2)".to_owned()).await.unwrap();
+    db.script("CREATE TABLE t(a); INSERT INTO t VALUES (1), (2)".to_owned()).await.unwrap();
     let free = cluster.dir(1).join("free-bytes");
     fs::write(&free, (63 << 20).to_string()).unwrap();
     until("the member refuses writes", || async {
@@ -97,12 +97,11 @@ fn a_full_cluster_deletes_in_any_form_and_reuses_the_free_pages() {
     super::virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, "CREATE TABLE t(a); CREATE TABLE large(a)").await;
         let db = cluster.db(2);
-        db.internal()
-            .script(
-                "INSERT INTO t VALUES (1), (2), (3), (4), (5); INSERT INTO large VALUES (zeroblob(3500000))".to_owned(),
-            )
-            .await
-            .unwrap();
+        db.script(
+            "INSERT INTO t VALUES (1), (2), (3), (4), (5); INSERT INTO large VALUES (zeroblob(3500000))".to_owned(),
+        )
+        .await
+        .unwrap();
         cluster.wait_same().await;
         let set_free = async |mib: u64, expected| {
             for id in 1..=3 {
@@ -115,8 +114,7 @@ fn a_full_cluster_deletes_in_any_form_and_reuses_the_free_pages() {
             cluster.shorten_log_now(id).await;
         }
         set_free(50, DiskSpace::Reserve).await;
-        let is_rejected =
-            async |sql| matches!(db.internal().script(String::from(sql)).await, Err(Error::NoRoom { .. }));
+        let is_rejected = async |sql| matches!(db.script(String::from(sql)).await, Err(Error::NoRoom { .. }));
         assert!(is_rejected("INSERT INTO t VALUES (6)").await);
         assert!(is_rejected("DELETE FROM t WHERE a = 0; WITH x AS (SELECT 6) INSERT INTO t SELECT * FROM x").await);
 

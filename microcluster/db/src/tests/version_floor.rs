@@ -125,6 +125,9 @@ async fn among_mocks(level: u64) -> (Cluster, Database, Mocks) {
     let mocks = Mocks::default();
     let options = Options {
         supervisor: Default::default(),
+        credential_tables: Vec::new(),
+        journals: Default::default(),
+        compares_clocks: false,
         dir: cluster.dir(1).to_owned(),
         node_id: 1,
         is_member: true,

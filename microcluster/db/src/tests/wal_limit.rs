@@ -33,7 +33,7 @@ pub(super) async fn cluster_with_limit<const BYTES: u64>() -> Cluster {
         CREATE TABLE big AS WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 4000)
         SELECT hex(zeroblob(500)) FROM n";
     let mut cluster = Cluster::with_budgets(1, || Budgets { wal_bytes: BYTES, ..Budgets::default() }).await;
-    cluster.db(1).internal().script(schema.to_owned()).await.unwrap();
+    cluster.db(1).script(schema.to_owned()).await.unwrap();
     // Empties the WAL.
     cluster.restart(1).await;
     cluster
@@ -101,7 +101,7 @@ async fn a_stalled_dump_is_named_and_then_stopped() {
     until_running(&db, "dump").await;
     while write(&cluster).await < LIMIT + (1 << 20) {}
     until("the holder is named", || async {
-        db.internal().wal_report().is_some_and(|report| report.contains("a dump"))
+        db.internal().stats().large_wal.is_some_and(|report| report.contains("a dump"))
     })
     .await;
     write_until_reset(&cluster).await;
@@ -110,7 +110,7 @@ async fn a_stalled_dump_is_named_and_then_stopped() {
         rest.push(chunk);
     }
     assert_gave_way(&rest.pop().unwrap().unwrap_err(), "4 MiB");
-    until("nothing is reported", || async { db.internal().wal_report().is_none() }).await;
+    until("nothing is reported", || async { db.internal().stats().large_wal.is_none() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,8 +123,10 @@ async fn a_long_read_survives_one_large_write_but_not_a_small_disk() {
         until_running(&db, "RECURSIVE").await;
         db.execute("INSERT INTO big VALUES (zeroblob(20000000))", ()).await.unwrap();
         write(&cluster).await;
-        until("the holder is named", || async { db.internal().wal_report().is_some_and(|it| it.contains("a read")) })
-            .await;
+        until("the holder is named", || async {
+            db.internal().stats().large_wal.is_some_and(|it| it.contains("a read"))
+        })
+        .await;
         // Just enough for writes.
         std::fs::write(cluster.dir(1).join("free-bytes"), (80 << 20).to_string()).unwrap();
     };
@@ -175,8 +177,10 @@ async fn a_copy_of_the_database_may_exceed_the_limit() {
     let write = async {
         has_started.await.unwrap();
         while write(&cluster).await < 3 * LIMIT {}
-        until("the holder is named", || async { db.internal().wal_report().is_some_and(|it| it.contains("a backup")) })
-            .await;
+        until("the holder is named", || async {
+            db.internal().stats().large_wal.is_some_and(|it| it.contains("a backup"))
+        })
+        .await;
         resume.send(()).unwrap();
     };
     let (copy, ()) = tokio::join!(copy, write);
@@ -258,7 +262,7 @@ async fn a_rolled_back_write_frees_its_space_while_the_wal_is_held() {
     let pinned = PinnedSnapshot::take(&db.inner.shared.readers).unwrap();
     let committed = write(&cluster).await;
     let rejected = "INSERT INTO big VALUES (zeroblob(20000000)); INSERT INTO missing VALUES (1)";
-    db.internal().script(rejected.to_owned()).await.unwrap_err();
+    db.script(rejected.to_owned()).await.unwrap_err();
     until("the WAL shrinks", || async { cluster.state_bytes(1, ".db-wal") < committed + LIMIT }).await;
     drop(pinned);
     assert_eq!(number(&db, "SELECT length(a) FROM t").await, ROW_BYTES.cast_signed());

@@ -133,7 +133,7 @@ mod tests {
     async fn close_fence(db: Database) {
         let schema =
             "CREATE TABLE t(id INTEGER PRIMARY KEY, a); CREATE TABLE part(generation); INSERT INTO part VALUES (1)";
-        db.internal().script(schema.to_owned()).await.unwrap();
+        db.script(schema.to_owned()).await.unwrap();
         let fence = Fence::new("(SELECT generation FROM part) = ?1", vec![1.into()], "it is closed");
         let fenced = db.internal().fenced(fence);
         let written: Vec<u64> = write(&fenced).await.into_iter().map(Result::unwrap).collect();

@@ -102,7 +102,7 @@ async fn a_released_connection_is_reset() {
     for (resets, sql) in (0..).zip(left) {
         pool.acquire().await.unwrap().execute(sql).await.unwrap();
         eventually("the connection is idle", async || (pool.num_idle() == 1).then_some(()).ok_or(sql)).await;
-        assert_eq!((pool.size(), database.internal().session_resets()), (1, resets), "{sql}");
+        assert_eq!((pool.size(), database.internal().stats().session_resets), (1, resets), "{sql}");
         let mut connection = pool.acquire().await.unwrap();
         for (pragma, value) in [("PRAGMA foreign_keys", 1), ("PRAGMA legacy_alter_table", 1), ("PRAGMA query_only", 0)]
         {

@@ -65,7 +65,10 @@ pub(crate) fn check_recovery(context: &RequestContext, headers: &HeaderMap) -> R
     let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
-    if node.system_db.internal().is_of_generation(recovery, context.member.is_some()) {
+    let (own, other) = (node.system_db.internal().generation(), Some(recovery));
+    // Only a member's request is worth the advice that `check` logs.
+    let is_same = if context.member.is_some() { own.check(other).is_ok() } else { own.is_same(other) };
+    if is_same {
         return Ok(());
     }
     let message = format!(

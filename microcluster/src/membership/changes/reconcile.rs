@@ -196,7 +196,9 @@ impl MembershipChanges {
         let row = |id: NodeId| rows.iter().find(|row| row.id == id);
         match action {
             // The next leader finishes the removal of this member.
-            Action::FinishRemoval(id) if id == self.local.id => self.system_db.internal().transfer_leadership().await,
+            Action::FinishRemoval(id) if id == self.local.id => {
+                self.system_db.internal().transfer_leadership_to(&BTreeSet::new()).await
+            }
             Action::FinishRemoval(id) => {
                 if let Some(row) = row(id)
                     && let (Some(departed), _) = self.finish_removal(row).await?
@@ -217,7 +219,7 @@ impl MembershipChanges {
                 Some(row) => self.system_db.internal().add_node(id, row.peer()).await,
                 None => Ok(()),
             },
-            Action::TransferLeadership => self.system_db.internal().transfer_leadership().await,
+            Action::TransferLeadership => self.system_db.internal().transfer_leadership_to(&BTreeSet::new()).await,
             Action::SetVoters(voters) => self.ensure_voters(voters).await,
             Action::SetRoles(changes) => {
                 let change = move |tx: &db::Transaction<'_>| {

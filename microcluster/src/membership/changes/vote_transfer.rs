@@ -136,7 +136,7 @@ impl MembershipChanges {
         }
         let Assessment { rows, mut layout, .. } = self.assess(BTreeSet::new()).await?;
         let mut voters = layout.voters.clone();
-        if self.system_db.internal().is_sending_snapshot() && layout.has_quorum(&voters) {
+        if self.system_db.internal().stats().is_sending_snapshot && layout.has_quorum(&voters) {
             return Ok(Votes { voters, is_sending_snapshot: true });
         }
         for next in self.examine_receivers(&rows, &mut layout, true).await {

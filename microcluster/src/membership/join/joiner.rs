@@ -371,7 +371,7 @@ impl Joining<'_> {
         let timeout = WITHDRAW_TIMEOUT + self.core.state.settings().hook_timeout;
         while !self.core.changes.is_stopping() {
             if node.system_db.status().is_leader()
-                && let Err(e) = node.system_db.internal().transfer_leadership().await
+                && let Err(e) = node.system_db.internal().transfer_leadership_to(&Default::default()).await
             {
                 // Only another leader can remove this node.
                 tracing::warn!(error = %e, "cannot transfer leadership");

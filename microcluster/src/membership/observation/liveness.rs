@@ -133,14 +133,8 @@ impl Liveness {
     /// Whether a member responds now. Sends no probe if the member is known to be unresponsive, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
-        let (address, silence) =
-            (row.identity.address.to_string(), self.local.lengthened(ResponseTimeout::LIVENESS).silence);
-        // It has missed several heartbeats, and all of Raft's requests since.
-        if self.unreachable().contains(&row.id) && self.system_db.internal().is_unresponsive(row.id, &address, silence)
-        {
-            return false;
-        }
-        self.local.responds(row).await
+        let limit = self.local.lengthened(ResponseTimeout::LIVENESS).silence;
+        !self.members_with(|verdict| verdict.is_down(limit)).contains(&row.id) && self.local.responds(row).await
     }
 }
 

@@ -86,7 +86,8 @@ async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result
 
 /// Rejects the reset of a member that has a quorum, because that is probably a mistake.
 async fn check_not_needed(node: &Node) -> Result<()> {
-    if !node.has_quorum().await {
+    let (has_quorum, _) = node.probe_condition().await;
+    if !has_quorum {
         return Ok(());
     }
     let name = &node.name;

@@ -30,7 +30,8 @@ impl Upgrades {
     /// SQLite version. Returns the SQL to run with that change, or `None` while some members' rows differ.
     pub(super) async fn reconcile_rows(&self, view: &VersionView) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
-        let verification = self.system_db.internal().verify_against(last.id).await?;
+        let digests = self.system_db.internal().digests().await?;
+        let verification = digests.judge(Some(digests.substitute(last.id)));
         if verification.internal().verdict(last.id) != Some(&Verdict::Same) {
             self.set_error(Some(format!(
                 "the cluster needs the rows of {0}, which was upgraded last and does not respond; start {0}, or \
@@ -45,7 +46,8 @@ impl Upgrades {
             self.system_db.internal().transfer_leadership_to(&BTreeSet::from([last.id])).await?;
             return Ok(None);
         }
-        self.system_db.internal().condemn(&verification).await;
+        let wrong = verification.internal().wrong().collect();
+        self.system_db.internal().condemn(verification.index, wrong).await;
         if verification.internal().wrong().next().is_some() {
             return Ok(None);
         }

@@ -223,7 +223,7 @@ pub(crate) async fn restore(
         if report.is_upgrading && !was_stuck { migrate(restores, state, node, report).await } else { Ok(report) };
     let db = node.system_db.clone();
     // Otherwise the next start removes it.
-    let _ = blocking("replaced tables", move || db.internal().forget_earlier()).await;
+    let _ = blocking("replaced tables", move || db.internal().forget_unreplaced()).await;
     let mut report = migrated?;
     report.warnings.extend(node.membership.sync_machines().await.err());
     Ok(report)

@@ -327,10 +327,10 @@ impl Triggers for Feeds {
                     return self.warn_of_invalid_columns(database).await;
                 }
                 for text in missing {
-                    match database.internal().script(text).await {
+                    match database.execute_batch(&text).await {
                         // Another member was faster, or this replica is behind.
                         Err(db::Error::Constraint { .. }) => {}
-                        made => drop(made?),
+                        made => made?,
                     }
                 }
                 // The next look sees all of that.

@@ -99,13 +99,13 @@ pub(super) async fn collect(
     record.running_requests = state.components().running_handlers.long(caller);
     let condition = node.replica_condition();
     record.shortage = condition.detail(Fact::Shortage);
-    record.large_wal = database.wal_report();
+    record.large_wal = database.stats().large_wal;
     record.storage_errors = database.disk().failures();
     let unusable = condition.detail(Fact::Condemned).or_else(|| condition.detail(Fact::LostFile));
     record.damage = unusable.clone().filter(|_| node.system_db.status().nodes.len() == 1);
     record.corruption = database.corruption().reason().or(unusable);
     record.rebuild_obstacle = state.rebuild_obstacle();
-    record.lag = database.lag().map(|lag| lag.to_string());
+    record.lag = condition.detail(Fact::Slow);
     record.tasks = state.supervisor().report();
     record
 }
@@ -143,7 +143,7 @@ pub(super) async fn status(sources: &Sources, state: &State, node: &Node) -> Res
     let database = &mut report.database;
     (database.state, database.term) = (state_name(&raft.state).into(), raft.term);
     (database.last_log_index, database.applied_index) = (raft.last_log_index, raft.applied_index);
-    database.last_log_term = Some(node.system_db.internal().log_end().0);
+    database.last_log_term = Some(node.system_db.internal().stats().log_end.0);
     report.certificates = validities.iter().map(|validity| validity.expiry.clone()).collect();
     report.certificates_limited_by =
         validities.iter().filter_map(|it| Some((it.expiry.name.clone(), it.limited_by.clone()?))).collect();

@@ -16,7 +16,7 @@ use crate::api::caller::Caller;
 use crate::api::core_action::{Chapter, Route, Success, VIEWERS, get};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::db::AsInternal;
+use crate::db::{AsInternal, Condition};
 use crate::error::{Error, Result};
 use crate::membership::upgrade::Replica;
 use crate::modules::feeds::events::Events;
@@ -109,7 +109,9 @@ async fn probe_run(
 /// The evidence that a test write would succeed, without its wear of all disks. It misses a disk that completes
 /// syncs and reports free space, but rejects writes.
 async fn instead_of_test_write(node: &Node) -> Option<ProbeResult> {
-    if node.upgrades.check(Replica::Serving).is_err() || !node.app_db.internal().has_unhindered_writes() {
+    let database = node.system_db.internal();
+    let is_sound = database.condition() == Condition::default() && database.disk().failures().is_empty();
+    if node.upgrades.check(Replica::Serving).is_err() || !is_sound || database.stats().waiting_writes > 0 {
         return None;
     }
     let started_at = Instant::now();

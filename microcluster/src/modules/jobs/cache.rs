@@ -9,7 +9,7 @@ use super::Jobs;
 use super::definition::{CacheKind, Job, JobKind};
 use super::member_job::MemberJob;
 use super::member_job_set::MemberJobs;
-use crate::db::{AsInternal, Consistency};
+use crate::db::{AsInternal, Authorization, Consistency};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -79,7 +79,9 @@ impl State {
         let database = self.database()?;
         let value = cache.value(&jobs.member_jobs, self, &node, consistency).await?;
         // The value may be newer than the state against which the request was authorized.
-        database.internal().check_read_access().await?;
+        if let Some(check) = Authorization::current().and_then(|it| database.internal().access_check(&it)) {
+            check.await?;
+        }
         value.downcast().map_err(|_| missing())
     }
 }

@@ -50,7 +50,8 @@ pub(crate) async fn slow_writes(node: &Node, caller: &Caller) -> Vec<RunningStat
 
 /// The slow writes that are running on this member.
 pub(crate) fn own_slow_writes(node: &Node, caller: &Caller) -> Vec<RunningStatement> {
-    slow_among(node.system_db.internal().own_activity(), caller)
+    let running = node.system_db.internal().stats().running;
+    slow_among(running.into_iter().map(|running| (node.name.to_string(), running)).collect(), caller)
 }
 
 fn slow_among(mut activity: Vec<(String, RunningWorkUnit)>, caller: &Caller) -> Vec<RunningStatement> {

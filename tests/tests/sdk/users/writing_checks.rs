@@ -174,7 +174,7 @@ async fn a_repetition_does_not_wait_for_the_lock_of_its_own_request() {
             tx.execute_batch(change).await.unwrap();
             site.barrier.wait().await;
             eventually("the request waits for the lock", async || {
-                (!db.internal().has_unhindered_writes()).then_some(()).ok_or("not yet")
+                (db.internal().stats().waiting_writes > 0).then_some(()).ok_or("not yet")
             })
             .await;
             tx.commit().await.unwrap();

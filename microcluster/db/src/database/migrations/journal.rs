@@ -31,24 +31,18 @@ pub struct JournalReport {
     pub warnings: Vec<String>,
 }
 
-impl Database {
-    /// The names of those tables, in lower case.
-    pub(crate) fn journals(&self) -> impl Iterator<Item = &String> {
-        self.inner.journals.get().into_iter().flatten()
+impl Internal<SchemaUpdate> {
+    /// The table in which a driver records this migration, in lower case.
+    pub fn journal(&self) -> Option<String> {
+        self.0.entry.as_ref().map(|(journal, _)| journal.table().to_ascii_lowercase())
     }
 }
 
 /// Knows the tables in which drivers record migrations.
 impl Internal<Database> {
-    /// Declares the migrations of the application and its modules. Only the first call has an effect.
-    pub fn set_journals<'a>(&self, migrations: impl Iterator<Item = &'a SchemaUpdate>) {
-        let journals = migrations.filter_map(|update| update.entry.as_ref());
-        self.inner.journals.get_or_init(|| journals.map(|(journal, _)| journal.table().to_ascii_lowercase()).collect());
-    }
-
     /// Whether the members compare this table with their migrations.
     pub fn is_journal(&self, table: &str) -> bool {
-        self.journals().any(|journal| journal.eq_ignore_ascii_case(table))
+        self.inner.journals.contains(&table.to_ascii_lowercase())
     }
 }
 

@@ -11,7 +11,6 @@ use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::{TransactionControl, Verb};
 use crate::state::reads::local_queries::{self, Limits};
 use crate::state::{ReadTransaction, Replica};
-use crate::support::internal_handle::Internal;
 use crate::write::AsyncTransaction;
 
 /// The name of the savepoint around a batch. SQL cannot contain it.
@@ -52,14 +51,6 @@ struct Snapshot {
     reads: Arc<ReadTransaction>,
     shared: Arc<Replica>,
     is_started: bool,
-}
-
-/// Counts the sessions' transactions.
-impl Internal<Database> {
-    /// How many sessions are in a transaction.
-    pub fn open_transactions(&self) -> usize {
-        Arc::strong_count(&self.inner.open_transactions) - 1
-    }
 }
 
 impl Default for TransactionState {

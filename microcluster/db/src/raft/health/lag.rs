@@ -118,7 +118,9 @@ impl Consensus {
 
     /// Everything that the database knows to be wrong with this member.
     pub fn condition(&self) -> Condition {
-        self.elections.condition().with_flag(Fact::Stalled, matches!(self.lag(), Some(Lag::Stalled(_))))
+        let lag = self.lag();
+        let condition = self.elections.condition().with(Fact::Slow, lag.map(|lag| lag.to_string()));
+        condition.with_flag(Fact::Stalled, matches!(lag, Some(Lag::Stalled(_))))
     }
 
     /// Fails if this member's disk hangs while the cluster continues without it, so that its clients can move.

@@ -134,7 +134,7 @@ impl Consensus {
         let Status { node_id, term, voters, last_log_index, .. } = self.status();
         let stored = if self.transfers.is_recent() { BTreeMap::new() } else { self.stored_by_followers() };
         let cluster_ahead_ms = self.shared.clock.now_ms().saturating_sub(now_ms());
-        Observer { node_id, term, voters, last_log_index, stored, cluster_ahead_ms }
+        Observer { node_id, term, voters, last_log_index, stored, silences: self.peers.silences(), cluster_ahead_ms }
     }
 
     fn adapt_timeouts(&self, peers: &BTreeMap<NodeId, PeerVerdict>) {

@@ -41,6 +41,8 @@ pub struct PeerVerdict {
     pub report: Option<Report>,
     /// It responds, and does not say that it cannot connect to this member.
     pub is_connected: bool,
+    /// For how long a call to it, of any kind, has been unanswered. `None` if it has answered none yet.
+    pub silence: Option<Duration>,
     /// It has missed several heartbeats of this leader.
     pub is_unreachable: bool,
     /// It responds to this leader, but stores no entries. Such a voter does not contribute to a quorum.
@@ -58,6 +60,8 @@ pub(super) struct Observer {
     pub last_log_index: u64,
     /// On the leader: the last entry on each follower's disk. Empty while one gets a snapshot, and so stores nothing.
     pub stored: BTreeMap<NodeId, u64>,
+    /// From the transport: for how long a call to each peer has been unanswered, if that peer has answered any.
+    pub silences: BTreeMap<NodeId, Duration>,
     /// How many milliseconds the cluster time is ahead of this machine's clock.
     pub cluster_ahead_ms: i64,
 }
@@ -80,6 +84,13 @@ struct Stall {
     lacks_entries: bool,
 }
 
+impl PeerVerdict {
+    /// Whether it has missed several heartbeats, and has answered no other call within `limit` either.
+    pub fn is_down(&self, limit: Duration) -> bool {
+        self.is_unreachable && self.silence.is_none_or(|silence| silence >= limit)
+    }
+}
+
 impl PeerTable {
     /// The verdict on each member about which anything is known.
     pub(super) fn verdicts(&self, observer: &Observer, now: Instant) -> BTreeMap<NodeId, PeerVerdict> {
@@ -92,6 +103,9 @@ impl PeerTable {
             verdicts.insert(*id, PeerVerdict { responds, report, is_connected, ..PeerVerdict::default() });
             let is_recent = now.saturating_duration_since(*at) < CLOCK_LIFETIME;
             offsets.extend(response.as_ref().filter(|_| is_recent).and_then(|response| Some((*id, response.clock?))));
+        }
+        for (id, silence) in &observer.silences {
+            verdicts.entry(*id).or_default().silence = Some(*silence);
         }
         for (id, skew) in clocks::differences(&offsets, observer.cluster_ahead_ms) {
             verdicts.entry(id).or_default().clock_skew = Some(skew);

@@ -1,8 +1,8 @@
 //! The RPC client for other members. Large calls use a separate connection, so that on a slow network they do not delay
 //! heartbeats, votes or other calls.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,9 +164,10 @@ impl Peers {
         self.peer(id, address, Route::Prompt).1.is_unresponsive(self.extend(id, limit), Instant::now())
     }
 
-    /// How long the peer has had an unanswered call. `None` if it has never responded.
-    pub fn silence(&self, id: NodeId) -> Option<Duration> {
-        self.peers.lock().get(&id)?.silence.duration(Instant::now())
+    /// How long each peer that has ever responded has had an unanswered call.
+    pub fn silences(&self) -> BTreeMap<NodeId, Duration> {
+        let now = Instant::now();
+        self.peers.lock().iter().filter_map(|(id, peer)| Some((*id, peer.silence.duration(now)?))).collect()
     }
 
     /// Waits for a slot for a call by `route` to node `id` at `address`. Bound it with a timeout.

@@ -77,7 +77,7 @@ fn damaged_members_make_way_and_keep_the_quorum_although_they_apply_nothing() {
         assert_eq!(number(&sound, "SELECT a = 'balance1000!' FROM t").await, 1);
         let verification = sound.verify().await.unwrap();
         assert_eq!(verification.internal().wrong().map(|(id, ..)| *id).collect::<Vec<_>>(), [1, 2]);
-        sound.internal().condemn(&verification).await;
+        sound.internal().condemn(verification.index, verification.internal().wrong().collect()).await;
         assert!((1..=3).all(|id| cluster.db(id).internal().condemnation().borrow().is_none()));
     });
 }
@@ -102,7 +102,7 @@ fn two_corrupt_indexes_do_not_outvote_the_sound_member() {
         let damaged = Verdict::Damaged("index sqlite_autoindex_users_1 does not match its table".to_owned());
         let verdicts: Vec<_> = verification.members.iter().map(|(.., verdict)| verdict).collect();
         assert_eq!(verdicts, [&damaged, &damaged, &Verdict::Same]);
-        cluster.db(3).internal().condemn(&verification).await;
+        cluster.db(3).internal().condemn(verification.index, verification.internal().wrong().collect()).await;
         assert_eq!([1, 2, 3].map(|id| cluster.db(id).internal().corruption().is_known()), [true, true, false]);
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(cluster.leader().await, 3);
@@ -122,7 +122,7 @@ fn findings_that_all_members_share_are_warnings() {
             cluster.start(id).await;
         }
         cluster.db(1).linearize().await.unwrap();
-        let comparison = cluster.db(1).internal().compare(true).await.unwrap();
+        let comparison = cluster.db(1).internal().digests().await.unwrap().with_indexes().comparison(None);
         assert_eq!(comparison.warnings.into_values().collect::<Vec<_>>(), ["index i does not match its table"; 3]);
         assert!((1..=3).all(|id| !cluster.db(id).internal().corruption().is_known()));
     });

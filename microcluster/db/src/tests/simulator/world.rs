@@ -153,7 +153,7 @@ impl World {
                 "member {id} takes its state for corrupt"
             );
             assert_eq!(
-                db.internal().result_mismatches(),
+                db.internal().stats().result_mismatches,
                 0,
                 "member {id} has committed something else than a client saw"
             );

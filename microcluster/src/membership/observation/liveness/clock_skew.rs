@@ -22,26 +22,23 @@ use crate::supervisor::{Attempt, Period, Periodic, Schedule, Task};
 const INTERVAL: Duration = Duration::from_secs(10);
 
 impl Liveness {
-    /// Compares the clocks of the voters, and corrects the time of the cluster on this member.
-    async fn sync_time(&self) -> Result<(), db::Error> {
+    /// Compares the clocks of the voters, and corrects the time of the cluster on this member. Returns whether
+    /// the comparison is complete.
+    async fn sync_time(&self) -> Result<bool, db::Error> {
         let db::Status { voters, leader, .. } = self.system_db.status();
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| voters.contains(&row.id));
         let clock = async |row: &MemberRow| self.local.probe(row, ResponseTimeout::LIVENESS).await.ok()?.clock;
         let offsets = fan_out::each(&rows, clock).await;
         let ahead_ms = ClockOffset::of_cluster(&offsets, voters.len());
-        if let Some(ahead_ms) = ahead_ms {
-            let changed_ms = self.system_db.internal().correct_time(ahead_ms);
-            if ClockDifference::between(changed_ms, 0).is_some() {
-                tracing::warn!(changed_ms, "this machine's clock was wrong or was adjusted; using the cluster time");
-                self.time_changed.notify_one();
-            }
-        }
         // With a leader and the voters' rows, another attempt would have the same result.
-        if ahead_ms.is_some() || leader.is_some() && 2 * rows.len() > voters.len() {
-            self.system_db.internal().set_clock_compared(true);
+        let is_compared = ahead_ms.is_some() || leader.is_some() && 2 * rows.len() > voters.len();
+        let changed_ms = if is_compared { self.system_db.internal().correct_time(ahead_ms) } else { 0 };
+        if ClockDifference::between(changed_ms, 0).is_some() {
+            tracing::warn!(changed_ms, "this machine's clock was wrong or was adjusted; using the cluster time");
+            self.time_changed.notify_one();
         }
-        Ok(())
+        Ok(is_compared)
     }
 }
 
@@ -49,13 +46,15 @@ impl Liveness {
 pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, task: Arc<Task>) {
     let status = liveness.system_db.status_watch();
     let applied = liveness.system_db.applied_index_watch();
-    task.repeat(TimeSync { liveness, status, applied }).await;
+    task.repeat(TimeSync { liveness, status, applied, is_compared: false }).await;
 }
 
 struct TimeSync {
     liveness: Arc<Liveness>,
     status: watch::Receiver<db::Status>,
     applied: watch::Receiver<u64>,
+    /// Whether any comparison has been complete.
+    is_compared: bool,
 }
 
 impl Periodic for TimeSync {
@@ -68,14 +67,13 @@ impl Periodic for TimeSync {
     /// Compares again when the voters become known or the leader changes, because the leader timestamps entries.
     async fn triggered(&mut self) -> bool {
         // A joiner learns of the voters before it has their rows.
-        let is_first = !self.liveness.system_db.internal().is_clock_compared();
         tokio::select! {
             changed = self.status.changed() => changed.is_ok(),
-            changed = self.applied.changed(), if is_first => changed.is_ok(),
+            changed = self.applied.changed(), if !self.is_compared => changed.is_ok(),
         }
     }
 
     async fn run(&mut self) -> Attempt {
-        self.liveness.sync_time().await.into()
+        self.liveness.sync_time().await.map(|is_compared| self.is_compared |= is_compared).into()
     }
 }

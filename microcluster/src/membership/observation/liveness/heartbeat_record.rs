@@ -70,7 +70,8 @@ impl Liveness {
 
     /// When a member that is unresponsive now last responded to this one. `None` if it has not since this one started.
     pub(super) fn last_response(&self, id: NodeId) -> Option<Timestamp> {
-        self.system_db.now().checked_sub(self.system_db.internal().silence_of(id)?).map(Timestamp::from)
+        let silence = self.system_db.internal().verdicts().get(&id)?.silence?;
+        self.system_db.now().checked_sub(silence).map(Timestamp::from)
     }
 
     async fn needs_entry(&self, rows: &[MemberRow], responses: &Responses) -> Result<bool, db::Error> {

@@ -265,7 +265,7 @@ impl Liveness {
             recovered_on: record.map(|record| record.made_on),
             recovered_address: rows.iter().find(|row| row.id == recovery.node).map(|row| row.identity.address),
             recovered_at,
-            log_end: Some(self.system_db.internal().log_end()),
+            log_end: Some(self.system_db.internal().stats().log_end),
             since_recovery: recovered_at.and_then(|time| Timestamp::now().since(time)),
         }))
     }

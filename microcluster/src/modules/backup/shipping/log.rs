@@ -60,7 +60,8 @@ impl Shipper<'_> {
         let (mut requests, mut served) = (self.shipping.requests.subscribe(), 0);
         loop {
             hold.keep_from(sent.index);
-            let (log_bytes, request) = (self.node.system_db.internal().log_bytes(), *requests.borrow_and_update());
+            let (log_bytes, request) =
+                (self.node.system_db.internal().stats().log_bytes, *requests.borrow_and_update());
             let next = self.send_due(&mut sent, request > served).await;
             self.shipping.note(Work::Log, request, next.as_ref().err());
             if let Some(until_ms) = sent.until_ms.filter(|_| self.has_full.is_cancelled()) {
@@ -99,7 +100,7 @@ impl Shipper<'_> {
     async fn wait_for_entries(&self, log_bytes: u64, requests: &mut watch::Receiver<u64>) {
         let grown = async {
             // A log that has shrunk was compacted, so its size says nothing about the new entries.
-            while self.node.system_db.internal().log_bytes().abs_diff(log_bytes) < UNSENT_BYTES_MAX {
+            while self.node.system_db.internal().stats().log_bytes.abs_diff(log_bytes) < UNSENT_BYTES_MAX {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         };

@@ -61,6 +61,20 @@ fn a_heartbeat_without_a_majority_counts_only_against_unreachable_members() {
 }
 
 #[test]
+fn an_unreachable_member_is_down_until_it_answers_any_call() {
+    let (mut table, now, limit) = (PeerTable::default(), Instant::now() + UNREACHABLE.1, Duration::from_millis(500));
+    table.mark_unreachable(1, 3, now);
+    for (id, silence_ms, is_down) in
+        [(3, None, true), (3, Some(500), true), (3, Some(499), false), (2, Some(900), false)]
+    {
+        let silence = silence_ms.map(Duration::from_millis);
+        let leader = Observer { silences: silence.map(|silence| (id, silence)).into_iter().collect(), ..leader(1) };
+        let verdict = &table.verdicts(&leader, now)[&id];
+        assert_eq!((verdict.silence, verdict.is_down(limit)), (silence, is_down), "{id}");
+    }
+}
+
+#[test]
 fn a_disk_is_stalled_if_its_member_lacks_entries_and_makes_no_progress() {
     let (mut table, start) = (PeerTable::default(), Instant::now());
     for (term, seconds, last_log_index, stored, applied_index, is_stalled, case) in [
