@@ -1,6 +1,5 @@
 //! Application routes and layers on the API server's address, and RBAC on other servers.
 
-use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -110,7 +109,7 @@ async fn roles_decide_about_the_resources_of_a_product_on_all_its_servers() {
     let mut open = Vec::new();
     for ann in &ann {
         let mut reply = ann.follow("/reports/follow").await;
-        assert_matches!(reply.frame().await, Some(Ok(_)));
+        assert!(matches!(reply.frame().await, Some(Ok(_))));
         open.push(reply);
     }
     assert_eq!(admin.call("DELETE", &format!("{roles}/clusterrolebindings/reports"), Value::Null).await.0, 200);
