@@ -36,7 +36,7 @@ pub struct Arguments {
     #[arg(long)]
     details: bool,
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml; implies --details")]
+    #[arg(help = "Output format: table, compact, csv, \"csv,header\", spreadsheet, json or yaml; implies --details")]
     format: Option<Format>,
     #[command(flatten)]
     target: Target,
