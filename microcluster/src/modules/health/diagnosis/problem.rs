@@ -164,8 +164,9 @@ declare_problems! {
         explained_by: [],
         message: ("The cluster is running, but its leader joined while this member was down."),
         next_step: (
-            "Start a member that knows both. If none is left, rejoin: run on the leader: microctl cluster remove \
-             {member} --force --keep-rows, and here: microctl reset --force, and microctl init with a new token."
+            "Start a member that has run with both this member and the leader. If none is left, rejoin: run on the \
+             leader: microctl cluster remove {member} --force --keep-rows, and here: microctl reset --force, and \
+             microctl init with a new token."
         ),
         handbook: "A member learns of new members only from those that it knows. Do not run `cluster edit` on it, \
             which would create a second cluster.",
@@ -417,7 +418,7 @@ declare_problems! {
     NotTrustedInOutage { member: String } => {
         label: "not_trusted", severity: Error, rank: Rank::Cause, writes: Continue, topic: Members, explained_by: [],
         message: ("{member} does not trust this member, so the two cannot elect a leader."),
-        next_step: ("Start a member that knows both, or run there: microctl status"),
+        next_step: ("Start a member that has run with both, or run there: microctl status"),
         handbook: "It was down while this member joined, or it has removed this member and has a quorum without it.",
     }
     OtherDaemon { member: String } => {
