@@ -38,9 +38,9 @@ async fn a_token_can_be_issued_listed_and_revoked() {
     let add = async |body: Value| target.send("POST /core/control/tokens", Payload::json(&body)).await;
     let token = add(json!({"name": "new", "expire_after": 0})).await.metadata();
     let content = content(&Secret::new(token.as_str().unwrap()));
-    let addresses: Vec<_> = cluster.members.iter().map(|member| member.address().to_string()).collect();
-    let mut named: Vec<_> =
-        content["join_addresses"].as_array().unwrap().iter().map(|a| a.as_str().unwrap().to_owned()).collect();
+    let mut addresses: Vec<_> = cluster.members.iter().map(|member| member.address().to_string()).collect();
+    let mut named: Vec<String> = serde_json::from_value(content["join_addresses"].clone()).unwrap();
+    addresses.sort();
     named.sort();
     assert_eq!(named, addresses, "the token lacks members");
     let message = add(json!({"name": "new"})).await.error(409);
