@@ -65,8 +65,7 @@ pub struct Module {
     pub(crate) serves_since: Option<u64>,
     pub(crate) counters: Vec<Counter>,
     pub(crate) credential_tables: Vec<String>,
-    /// Each with whether its tables start empty.
-    pub(crate) access_queries: Vec<(String, bool)>,
+    pub(crate) access_queries: Vec<DeclaredAccess>,
     pub(crate) rejected_settings: Vec<String>,
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) hooks: ApplicationHooks,
@@ -75,6 +74,14 @@ pub struct Module {
     pub(crate) pem_files: Vec<PathBuf>,
     pub(crate) measurements: Vec<Measurement>,
     pub(crate) system: SystemParts,
+}
+
+/// See [`Module::access_query`].
+#[derive(Clone, Debug)]
+pub(crate) struct DeclaredAccess {
+    pub sql: String,
+    /// Whether the migration that adds one of its tables leaves it empty.
+    pub starts_empty: bool,
 }
 
 impl Module {
@@ -162,7 +169,7 @@ impl Module {
     /// # let _ = module;
     /// ```
     pub fn access_query(mut self, sql: impl Into<String>) -> Module {
-        self.access_queries.push((sql.into(), false));
+        self.access_queries.push(DeclaredAccess { sql: sql.into(), starts_empty: false });
         self
     }
 
@@ -170,7 +177,7 @@ impl Module {
     /// without them grants nothing.
     #[doc(hidden)]
     pub fn stable_access_query(mut self, sql: impl Into<String>) -> Module {
-        self.access_queries.push((sql.into(), true));
+        self.access_queries.push(DeclaredAccess { sql: sql.into(), starts_empty: true });
         self
     }
 

@@ -2,7 +2,6 @@
 #![allow(missing_docs)]
 
 pub mod aligned_timers;
-pub mod blocking_names;
 pub mod bulk_io;
 pub mod client_key;
 pub mod disk_health;
@@ -26,5 +25,6 @@ pub mod state_files;
 pub mod supervisor;
 pub mod tasks;
 pub mod test_breakpoints;
+pub mod thread_slots;
 pub mod tick_backoff;
 pub(crate) mod worker;

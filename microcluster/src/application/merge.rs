@@ -4,7 +4,7 @@ use microcluster_client::Name;
 
 use super::{AccessQuery, Application, CredentialTable};
 use crate::db::ModuleVersions;
-use crate::module::Module;
+use crate::module::{DeclaredAccess, Module};
 use crate::state::PartError;
 
 /// An invalid module configuration.
@@ -80,7 +80,7 @@ impl Application {
                 self.credentials.tables.push(CredentialTable { name, kind: kind.clone() });
             }
         }
-        let query = |(sql, starts_empty)| AccessQuery { sql, kind: kind.clone(), starts_empty };
+        let query = |DeclaredAccess { sql, starts_empty }| AccessQuery { sql, kind: kind.clone(), starts_empty };
         self.credentials.access_queries.extend(access_queries.into_iter().map(query));
         self.settings.rejected.extend(module.rejected_settings);
         self.root.servers.extend(module.servers);

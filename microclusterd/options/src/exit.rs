@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use microcluster_db::internal::support::blocking_names;
+use microcluster_db::internal::support::tasks::blocking_names;
 use tokio::runtime::{Builder, Runtime};
 
 /// The log does not mention work that finishes within this time.
@@ -50,7 +50,7 @@ impl CountedRuntime {
 }
 
 fn log_remaining(threads: usize) {
-    let names = blocking_names::running();
+    let names = blocking_names();
     if !names.is_empty() {
         tracing::warn!("the exit waits for the daemon's blocking work: {}; check its disks", names.join(", "));
     }

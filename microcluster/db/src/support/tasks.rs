@@ -16,6 +16,7 @@
 
 use std::any::Any;
 use std::io;
+use std::mem::DropGuard;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::blocking_names::Listed;
+use super::thread_slots::{Slot, ThreadSlots};
 
 /// How long aborted tasks may take to end. They end at their next await, so this is generous.
 const ABORT_WAIT: Duration = Duration::from_secs(5);
@@ -177,13 +178,25 @@ fn join_erased<T: Send + 'static>(futures: Vec<BoxFuture<'_, Erased>>) -> BoxFut
     })
 }
 
+static BLOCKING_NAMES: ThreadSlots<&str> = ThreadSlots::empty();
+
+thread_local! {
+    static BLOCKING_NAME: Arc<Slot<&'static str>> = BLOCKING_NAMES.add();
+}
+
+/// One name for each thread of this process that runs [`blocking`] work, so that an exit can say what it waits for.
+pub fn blocking_names() -> Vec<&'static str> {
+    BLOCKING_NAMES.collect(|name| *name)
+}
+
 /// Runs blocking work, such as file access, off the runtime's threads. The work continues when the caller is dropped.
 pub async fn blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, TaskLost> {
     let listed = move || -> Erased {
-        let _listed = Listed::new(name);
+        BLOCKING_NAME.with(|slot| *slot.lock() = Some(name));
+        let _unlist = DropGuard::new((), |()| BLOCKING_NAME.with(|slot| *slot.lock() = None));
         Box::new(work())
     };
     match caught_erased(&Handle::current(), Box::new(listed)).await {

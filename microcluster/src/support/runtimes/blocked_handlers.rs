@@ -1,9 +1,10 @@
 //! Names the handlers that block their thread. Each thread publishes the handler that it is polling, so that one that
 //! never returns is named too.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use microcluster_db::internal::support::thread_slots::{Slot, ThreadSlots};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -14,16 +15,10 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 /// How often one handler is logged at most.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-type Slot = Mutex<Option<RunningPoll>>;
-
-static THREADS: Mutex<Vec<Weak<Slot>>> = Mutex::new(Vec::new());
+static THREADS: ThreadSlots<RunningPoll> = ThreadSlots::empty();
 
 thread_local! {
-    static CURRENT: Arc<Slot> = {
-        let slot = Arc::default();
-        THREADS.lock().push(Arc::downgrade(&slot));
-        slot
-    };
+    static CURRENT: Arc<Slot<RunningPoll>> = THREADS.add();
 }
 
 /// The handler of an application's route or job.
@@ -41,7 +36,7 @@ struct RunningPoll {
 }
 
 /// Ends the thread's poll, also after a panic.
-struct PollGuard<'a>(&'a Slot);
+struct PollGuard<'a>(&'a Slot<RunningPoll>);
 
 impl WatchedHandler {
     pub fn new(name: String) -> Arc<WatchedHandler> {
@@ -90,14 +85,9 @@ pub(crate) async fn watch_handlers(app: Handle, task: Arc<Task>) {
 }
 
 fn check_threads(app: &Handle) {
-    let mut running = Vec::new();
-    THREADS.lock().retain(|slot| {
-        let Some(slot) = slot.upgrade() else { return false };
-        if let Some(poll) = &mut *slot.lock() {
-            poll.is_seen = true;
-            running.push(poll.clone());
-        }
-        true
+    let running = THREADS.collect(|poll| {
+        poll.is_seen = true;
+        poll.clone()
     });
     if !running.is_empty() {
         // Only one of Tokio's workers waits for I/O and timers. If that one is blocked, the others sleep until a
