@@ -58,7 +58,8 @@ pub use identity::{Authority, self_signed, untrusted};
 pub use ledger::Ledger;
 pub use microcluster::testing::{address_free, eventually};
 pub use microctl::{
-    Finished, finished, microctl, microctl_command, microctl_with, on_terminal, on_terminal_answering, status_says,
+    Finished, finished, microctl, microctl_command, microctl_with, on_terminal, on_terminal_answering, status_finds,
+    status_says,
 };
 pub use network::Network;
 pub use no_retry_clients::{Requests, Tally, Unretried};

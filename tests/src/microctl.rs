@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use microcluster::diagnosis::{self, Survey};
+use microcluster_client::{Client, Timestamp};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
@@ -74,6 +76,16 @@ pub async fn status_says(daemon: &Daemon, text: &str) -> String {
         if status.stdout.contains(text) { Ok(status.stdout) } else { Err(format!("{status:?}")) }
     })
     .await
+}
+
+/// Waits until the diagnosis that `status` prints has a problem of this [kind](diagnosis::Problem::kind).
+pub async fn status_finds(client: &Client, kind: &str) {
+    eventually(&format!("the status has a problem of the kind {kind}"), async || {
+        let report = client.daemon_status().await.map_err(|error| error.to_string())?;
+        let problems = diagnosis::of(&Survey::take(client, report).await, Timestamp::now());
+        if problems.iter().any(|problem| problem.kind() == kind) { Ok(()) } else { Err(format!("{problems:?}")) }
+    })
+    .await;
 }
 
 /// Like [`microctl`], with this text on its standard input.

@@ -25,7 +25,7 @@ use std::fs;
 use std::time::Duration;
 
 use cluster_tests::s3_server::{ACCESS_KEY, S3Server, SECRET_KEY};
-use cluster_tests::{Daemon, Finished, TestCluster, eventually, finished, microctl, microctl_command};
+use cluster_tests::{Daemon, Finished, TestCluster, eventually, finished, microctl, microctl_command, status_finds};
 use microcluster_client::{BucketStatus, Timestamp};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -219,7 +219,7 @@ async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
     site.s3.store().objects.remove(&part);
     daemon.kill();
     daemon.start_again().await;
-    problem(daemon, "The log in S3 has a gap").await;
+    status_finds(&daemon.client(), "gap").await;
     problem(daemon, "Backups have disappeared from S3: a log segment after").await;
     site.microctl(daemon, &["backup", "check", ADDRESS]).await.done();
 
@@ -256,7 +256,7 @@ async fn faults_of_the_server_hold_no_write_and_are_reported() {
     daemon.kill();
     site.configure(daemon, &["--backup-key", &site.path("key"), "--backup-every", "1s", "--backup-keep", "2"]);
     daemon.start_again().await;
-    problem(daemon, "The log in S3 has a gap").await;
+    status_finds(&daemon.client(), "gap").await;
     let metrics = daemon.client().metrics().await.unwrap();
     let gap = metrics.lines().find_map(|line| line.strip_prefix("microcluster_bucket_gap_timestamp_seconds "));
     assert!(gap.unwrap().parse::<f64>().unwrap() > 1e9);

@@ -482,7 +482,7 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
     assert_eq!(json!(cluster.members[0].sql("SELECT a FROM t ORDER BY a").await), rows);
 
     // Both sides have a quorum, although one has removed the other.
-    cluster_tests::status_says(&cluster.members[0], "Two clusters accept writes").await;
+    cluster_tests::status_finds(&cluster.members[0].client(), "two_clusters").await;
     cluster.members[0].client().remove_cluster_member(apart.name(), true).await.unwrap();
     apart.kill();
     apart.wipe();

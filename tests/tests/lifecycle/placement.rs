@@ -151,7 +151,7 @@ async fn a_vote_goes_to_a_member_that_waits_for_an_upgrade_rather_than_to_a_half
     join_all(cluster.members().map(names)).await;
     cluster.member_mut(4).stop().await;
     cluster.member_mut(4).start().await;
-    status_shows(cluster.member(4).dir(), "serves no requests until the upgrade completes").await;
+    cluster_tests::status_finds(&cluster.member(4).client(), "waits").await;
     let leader = cluster.leader().await;
     let (stopping, staying) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.cut_link(3, staying);

@@ -1,6 +1,6 @@
 //! A server that writes in place keeps the start of an object under its final name if it crashes.
 
-use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_finds};
 
 use super::{ADDRESS, Site, begin, notes, problem, status};
 use crate::cluster::corruption::{file, forget_checksums};
@@ -51,7 +51,7 @@ async fn crash_during_full_backups(is_encrypted: bool) {
     site.configure(daemon, &flags("1s"));
     daemon.start_again().await;
     eventually("the leader tries again", async || site.s3.keys("/full/").get(2).map(drop).ok_or("not yet")).await;
-    problem(daemon, "Backups to S3 are failing").await;
+    status_finds(&daemon.client(), "bucket").await;
     ship(daemon, "one").await;
     assert_eq!(site.s3.keys("/full/")[0], good, "retention keeps the last complete backup");
 
