@@ -1,7 +1,7 @@
 //! SQL with an `Idempotency-Key` runs only once, regardless of which members receive the request.
 
 use cluster_tests::{Daemon, Fixtures, TestCluster, eventually, microctl};
-use microcluster_client::{Client, Error, Secret, SqlPermissions, SqlRequest, UserRequest};
+use microcluster_client::{Client, Error, Outcome, Secret, SqlPermissions, SqlRequest, UserRequest};
 use serde_json::{Value, json};
 
 const INSERT: &str = "INSERT INTO t (a) VALUES (random()) RETURNING id, a";
@@ -120,6 +120,6 @@ async fn wrong_keys_are_rejected_and_change_nothing() {
     let large = "INSERT INTO t (a) VALUES (zeroblob(5000)) RETURNING a";
     done(daemon, "shop:6", large).await;
     let error = send(daemon, "shop:6", large).await.unwrap_err();
-    assert!(error.to_string().starts_with("the write was applied"), "{error}");
+    assert_eq!((error.code(), error.outcome()), (Some(500), Some(Outcome::FinishedWithoutBody)), "{error}");
     assert_eq!(daemon.sql("SELECT count(*) FROM t").await, [[json!(2)]]);
 }

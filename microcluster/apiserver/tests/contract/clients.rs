@@ -131,7 +131,7 @@ async fn a_watch_can_be_a_websocket() {
     assert_eq!((&event["type"], &event["object"]["metadata"]["name"]), (&json!("ADDED"), &json!("m")));
     // Everything else is an ordinary response.
     let rejected = api.client().websocket("/apis/none.example/v1/things?watch=true").await;
-    assert!(rejected.is_err_and(|error| error.to_string().contains("404")));
+    assert!(rejected.is_err_and(|error| error.code() == Some(404)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

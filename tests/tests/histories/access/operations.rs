@@ -70,7 +70,7 @@ impl Operation {
         }
         // Hrana reports the errors of statements with the status 200.
         let status = match head.status.as_u16() {
-            200 if text.contains("permission denied") => 403,
+            200 if text.contains(r#""code":"FORBIDDEN""#) => 403,
             200 if text.contains(r#""type":"error""#) => 500,
             status => status,
         };

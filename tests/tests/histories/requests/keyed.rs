@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_tests::keyed_orders::EffectJournal;
 use cluster_tests::{DEADLINE, Daemon, Fixtures, Seed, TestCluster, eventually};
 use http::Method;
-use microcluster_client::{Client, Error};
+use microcluster_client::{Client, Error, Outcome};
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -22,10 +22,12 @@ const ROUTES: [&str; 6] = [SHORT, SHORT, SHORT, "tracked", "leader", EXCLUSIVE];
 #[derive(Clone, Debug)]
 struct KeyedOrder {
     route: &'static str,
-    /// The rowid of its effect, or the status and the message. Some orders are sent twice at the same time.
-    responses: Vec<Result<i64, (u16, String)>>,
+    /// Some orders are sent twice at the same time.
+    responses: Vec<Response>,
 }
 
+/// The rowid of an order's effect, or the status, the outcome and the message.
+type Response = Result<i64, (u16, Option<Outcome>, String)>;
 type Orders = BTreeMap<u32, KeyedOrder>;
 
 #[tokio::test]
@@ -82,7 +84,8 @@ async fn a_keyed_request_takes_effect_once_and_exclusive_ones_never_overlap() {
 #[test]
 fn the_check_finds_planted_faults() {
     let check = |route, response: Result<i64, u16>, rows: &[(u32, i64)], journal| {
-        let order = KeyedOrder { route, responses: vec![response.map_err(|status| (status, "interrupted".into()))] };
+        let response = response.map_err(|status| (status, Some(Outcome::Interrupted), String::new()));
+        let order = KeyedOrder { route, responses: vec![response] };
         let other = KeyedOrder { route: EXCLUSIVE, responses: Vec::new() };
         violations(&[(1, order), (2, other)].into(), rows, journal).first().map(|violation| violation.0)
     };
@@ -114,13 +117,13 @@ fn violations(orders: &Orders, rows: &[(u32, i64)], journal: &str) -> Vec<(&'sta
     let repeated = rows.iter().filter(|(number, rowid)| effects.insert(*number, *rowid).is_some());
     found.extend(repeated.map(|(number, _)| ("took effect twice", *number)));
     for (number, KeyedOrder { route, responses }) in orders {
-        let is_right = |response: &Result<i64, (u16, String)>| match response {
+        let is_right = |response: &Response| match response {
             Ok(rowid) => effects.get(number) == Some(rowid),
             Err(_) if *route == SHORT => false,
-            Err((409, _)) => *route == EXCLUSIVE && !started.contains_key(number),
-            Err((500, message)) => message.contains("interrupted"),
+            Err((409, ..)) => *route == EXCLUSIVE && !started.contains_key(number),
+            Err((500, outcome, _)) => *outcome == Some(Outcome::Interrupted),
             // A lost attempt, followed by one that found the lock taken.
-            Err((504, message)) if message.contains("Last error") => message.contains("is held by"),
+            Err((504, _, message)) if message.contains("Last error") => message.contains("is held by"),
             // The handler's own error.
             Err(_) => started.contains_key(number),
         };
@@ -153,9 +156,9 @@ async fn send_orders(mut session: Session) -> Orders {
             client.once().key(number.to_string()).deadline(DEADLINE).query::<i64>(Method::POST, &path, &body)
         });
         let responses = futures_util::future::join_all(calls).await.into_iter();
-        let responses = responses.map(|it| it.map_err(|error| (error.code().unwrap_or_default(), error.to_string())));
-        let responses: Vec<_> = responses.collect();
-        if matches!(responses[0], Err((409, _))) {
+        let parts = |error: Error| (error.code().unwrap_or_default(), error.outcome(), error.to_string());
+        let responses: Vec<_> = responses.map(|it| it.map_err(parts)).collect();
+        if matches!(responses[0], Err((409, ..))) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         } else {
             session.observe(async { Ok::<_, Error>(()) }).await;

@@ -9,7 +9,7 @@ async fn a_full_caller_is_reported_and_an_admin_can_delete_its_finished_records(
     let (member, admin) = (cluster.member(0), cluster.member(0).client());
     let (shop, other) = (user(member, "shop").await, user(member, "shop2").await);
     post(&other, "items", "a", "").await.unwrap();
-    assert_fails(post(&shop, "tracked", "interrupted", "panic").await, 500, "interrupted");
+    assert_outcome(post(&shop, "tracked", "interrupted", "panic").await, 500, Outcome::Interrupted, "");
     for key in ["a", "b", "c"] {
         assert_eq!(admin.probe().await.unwrap().operation_limit_warnings, [""; 0]);
         post(&shop, "items", key, "").await.unwrap();
