@@ -1,5 +1,6 @@
 //! Modules: application components from outside the SDK, each with its own schema migrations.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,7 +9,9 @@ use microcluster::axum::http::Method;
 use microcluster::client::ChangeKind;
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, eventually};
-use microcluster::{Builder, Daemon, Endpoint, Hooks, Json, Module, Resources, Result, Server, Shared, State};
+use microcluster::{
+    Builder, Daemon, Endpoint, Hooks, Json, Module, Resources, Result, Server, Shared, StartError, State,
+};
 
 /// How long a member may take to be ready.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -156,9 +159,9 @@ async fn a_module_grows_in_a_rolling_upgrade_and_can_be_given_up() {
         (product(Daemon::builder(cluster.member(1).dir()), 1), "billing and of inventory"),
         (builder().module(billing()), "inventory"),
     ] {
-        let rejected = older.start().await.map(drop).unwrap_err().to_string();
+        let rejected = older.start().await.map(drop).unwrap_err();
         let named = format!("lacks schema migrations of the module {lacking}:");
-        assert!(rejected.contains("too old") && rejected.contains(&named), "{rejected}");
+        assert_matches!(&rejected, StartError::TooOld { reason } if reason.contains(&named));
     }
     // Members without the module serve immediately, alongside members that still have it.
     release.store(3, Ordering::Relaxed);

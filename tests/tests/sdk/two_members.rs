@@ -1,13 +1,14 @@
 //! A two-member cluster loses one member, and an operator removes it through the survivor.
 
-use microcluster::db::Consistency;
+use std::assert_matches;
+
+use microcluster::db::{self, Consistency};
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Name, State};
 use microcluster_client::{Error, ResetRequest, SqlRequest};
 
-async fn insert(state: &State, number: i64) -> Result<(), String> {
-    let database = state.database().map_err(|e| e.to_string())?;
-    database.execute("INSERT INTO t VALUES (?1)", (number,)).await.map(drop).map_err(|e| e.to_string())
+async fn insert(state: &State, number: i64) -> Result<(), db::Error> {
+    state.database().unwrap().execute("INSERT INTO t VALUES (?1)", (number,)).await.map(drop)
 }
 
 async fn numbers(state: &State, consistency: Consistency) -> Vec<i64> {
@@ -39,8 +40,7 @@ async fn one_of_two_members_continues_without_the_other() {
 
         // The other one comes back, is rejected, and joins again.
         cluster.member_mut(lost).start().await;
-        let rejected = insert(cluster.member(lost).state(), 99).await.unwrap_err();
-        assert!(rejected.contains("no quorum"), "{rejected}");
+        assert_matches!(insert(cluster.member(lost).state(), 99).await, Err(db::Error::NoQuorum { .. }));
         let (back, address) = (cluster.member(lost), cluster.member(lost).address());
         back.app().reset(ResetRequest::default().force(true)).await.unwrap();
         let token = cluster.member(left).app().new_join_token(lost_name.clone(), None).await.unwrap();

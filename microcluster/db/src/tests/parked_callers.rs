@@ -241,8 +241,7 @@ fn a_blocked_runtime_loses_no_lock_and_stops_no_other_runtime() {
         assert_eq!(number(&db, "SELECT count(*) FROM t").await, 4);
     }));
     application.block_on(async {
-        let error = forgotten.commit().await.unwrap_err().to_string();
-        assert!(error.contains("idle") || error.contains("lost the write lock"), "{error}");
+        assert_matches!(forgotten.commit().await, Err(Error::RolledBack { .. }));
         db.internal().shutdown().await;
     });
 }

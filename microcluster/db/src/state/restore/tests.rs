@@ -117,13 +117,12 @@ fn a_text_is_loaded_or_its_line_named() {
     let dir = tempfile::tempdir().unwrap();
     let loaded = |name: &str, text: &str| {
         let path = dir.path().join(name);
-        load_sql(text.as_bytes(), &path).map(|()| content(&path)).map_err(|error| error.to_string())
+        load_sql(text.as_bytes(), &path).map(|()| content(&path))
     };
     assert!(loaded("whole", TEXT).unwrap().contains("it''s"));
-    assert!(loaded("cut", &TEXT[..TEXT.len() - 8]).unwrap_err().contains("truncated"));
-    assert!(
-        loaded("wrong", "CREATE TABLE t(a);\nINSERT INTO u VALUES (1)").unwrap_err().starts_with("line 2: no such")
-    );
+    assert_matches!(loaded("cut", &TEXT[..TEXT.len() - 8]), Err(SqlFileError::Incomplete));
+    let wrong = loaded("wrong", "CREATE TABLE t(a);\nINSERT INTO u VALUES (1)");
+    assert_matches!(&wrong, Err(SqlFileError::Statement { line: 2, message }) if message.starts_with("no such"));
     let other = dir.path().join("other.db");
     for reach in ["ATTACH", "VACUUM INTO"] {
         loaded(reach, &format!("{reach} '{}'", other.display())).unwrap_err();

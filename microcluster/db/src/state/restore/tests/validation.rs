@@ -11,7 +11,7 @@ use crate::state::execution::determinism::math;
 const CLUSTER: &str = "CREATE TABLE core_schema(kind TEXT PRIMARY KEY, version INTEGER);";
 
 /// Prepares a file that another application wrote, which has its own function and collation. Returns the warnings.
-fn prepare(script: &str) -> Result<Vec<String>, String> {
+fn prepare(script: &str) -> Result<Vec<String>, ApplicationFileError> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     let application = Connection::open(&path).unwrap();
@@ -21,8 +21,7 @@ fn prepare(script: &str) -> Result<Vec<String>, String> {
     application.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA synchronous = OFF").unwrap();
     application.execute_batch(script).unwrap();
     drop(application);
-    let prepared = keep_application_tables(&path, &[], &["CREATE TABLE core_cluster_members(name)"]);
-    let prepared = prepared.map_err(|error| error.to_string())?;
+    let prepared = keep_application_tables(&path, &[], &["CREATE TABLE core_cluster_members(name)"])?;
     assert!(!content(&path).contains("CREATE TABLE core_"));
     Ok(prepared.warnings)
 }
@@ -37,12 +36,12 @@ fn sqlite_names_the_module_of_a_virtual_table() {
     for definition in
         ["docs\nUSING fts5(a)", "docs USING\t\"FTS5\"(a)", "\"a using b\" USING fts5(a)", "d/**/USING/**/fts5(a)"]
     {
-        assert_eq!(prepare(&format!("CREATE VIRTUAL TABLE {definition}")), Ok(vec![]), "{definition}");
+        assert_matches!(prepare(&format!("CREATE VIRTUAL TABLE {definition}")).as_deref(), Ok([]), "{definition}");
     }
     let disguised = prepare("CREATE VIRTUAL TABLE \"x using fts5\" USING rtree(id, low, high)").unwrap_err();
-    assert!(disguised.contains("the module rtree"), "{disguised}");
+    assert_matches!(&disguised, ApplicationFileError::Virtual { module, .. } if module == "rtree");
     let unknown = prepare(&format!("CREATE VIRTUAL TABLE f USING fts5(a); {}", rewrite("fts5", "fts5x"))).unwrap_err();
-    assert!(unknown.contains("the module fts5x"), "{unknown}");
+    assert_matches!(&unknown, ApplicationFileError::Virtual { module, .. } if module == "fts5x");
 }
 
 #[test]
@@ -53,12 +52,12 @@ fn the_largest_rowid_is_rejected_unless_a_cluster_held_it() {
         "CREATE TABLE t(rowid, oid, _rowid_, id INTEGER PRIMARY KEY); INSERT INTO t(id) VALUES (9223372036854775807)",
         "CREATE VIRTUAL TABLE t USING fts5(a); INSERT INTO t(rowid, a) VALUES (9223372036854775807, 'a')",
     ] {
-        assert!(prepare(script).unwrap_err().contains("rowid 9223372036854775807"), "{script}");
+        assert_matches!(prepare(script), Err(ApplicationFileError::LargestRowid { .. }), "{script}");
         assert!(prepare(&format!("{CLUSTER}{script}")).unwrap()[0].contains("rowid 9223372036854775807"), "{script}");
     }
     for definition in ["(id INTEGER PRIMARY KEY) WITHOUT ROWID", "(id INT PRIMARY KEY)", "(rowid)"] {
         let script = format!("CREATE TABLE t{definition}; INSERT INTO t VALUES (9223372036854775807)");
-        assert_eq!(prepare(&script), Ok(vec![]), "{script}");
+        assert_matches!(prepare(&script).as_deref(), Ok([]), "{script}");
     }
 }
 
@@ -102,7 +101,7 @@ fn a_healthy_schema_has_no_warnings() {
         CREATE VIRTUAL TABLE words USING fts5vocab(f, row);
         CREATE VIEW members AS SELECT name FROM core_cluster_members;
         CREATE TRIGGER r AFTER INSERT ON c BEGIN INSERT INTO f SELECT name FROM members; END";
-    assert_eq!(prepare(script), Ok(vec![]));
+    assert_matches!(prepare(script).as_deref(), Ok([]));
 }
 
 #[test]
@@ -111,10 +110,10 @@ fn an_index_that_does_not_match_is_corruption_unless_a_cluster_held_it() {
         "CREATE TABLE t(a); INSERT INTO t VALUES (1); CREATE INDEX i ON t(a) WHERE a > 5; {}",
         rewrite("a > 5", "a > 0")
     );
-    assert!(prepare(&stale).unwrap_err().contains("corrupt"));
+    assert_matches!(prepare(&stale), Err(ApplicationFileError::Corrupt { .. }));
     // A table that SQLite cannot check does not hide it.
     let hidden = prepare(&format!("CREATE TABLE u(a); CREATE INDEX j ON u(slug(a)); {stale}"));
-    assert!(hidden.unwrap_err().contains("corrupt"));
+    assert_matches!(hidden, Err(ApplicationFileError::Corrupt { .. }));
     assert!(prepare(&format!("{CLUSTER}{stale}")).unwrap()[0].contains("indexes were rebuilt"));
 }
 
@@ -153,7 +152,8 @@ fn a_backup_with_intact_tables_is_restored_and_its_duplicate_keys_are_named() {
         assert_eq!(text("SELECT sum(n) || '' FROM t NOT INDEXED").unwrap(), if fault == "key" { "10" } else { "6" });
         run("DELETE FROM t WHERE n = 4");
         assert_eq!(text("PRAGMA integrity_check").unwrap(), "ok");
-        assert!(text("INSERT INTO t VALUES ('ann', 5)").unwrap_err().to_string().contains("UNIQUE"));
+        let duplicate = text("INSERT INTO t VALUES ('ann', 5)").unwrap_err();
+        assert_eq!(duplicate.sqlite_extended_error_code(), Some(rusqlite::ffi::SQLITE_CONSTRAINT_UNIQUE), "{table}");
     }
 }
 
