@@ -5,7 +5,7 @@ Three members run under callgrind, on one CPU and on a clock that only this scri
 in the kernel, cache misses or waits. The `handler` workloads call an empty handler of an application without a log.
 Their client offers an X25519 key; one that offers only a P-384 key makes a new connection much more expensive.
 
-`cost.json` has the counts of version 0.2.0 for x86-64, with Rust 1.100 and glibc 2.36. The check fails at 2.5 % more
+`cost.json` has the counts of version 0.3.0 for x86-64, with Rust 1.100 and glibc 2.36. The check fails at 2.5 % more
 instructions outside the allocator, or at 5 % more in total. Forwarded writes and linearizable reads vary more, and have
 three times these tolerances. After an intended rise or a change of the toolchain, replace the baseline with --save. A
 rise also needs a line in the changelog.
