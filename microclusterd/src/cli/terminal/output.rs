@@ -41,9 +41,6 @@ pub enum Format {
     Compact,
     /// Comma-separated values, without a header
     Csv,
-    /// Comma-separated values, with a header
-    #[value(name = "csv,header")]
-    CsvWithHeader,
     /// CSV that is safe to open in a spreadsheet: with a header, and with an apostrophe before each formula
     Spreadsheet,
     /// One field per line, for `.mode line`
@@ -53,6 +50,9 @@ pub enum Format {
     Json,
     /// The API's objects as YAML
     Yaml,
+    /// Comma-separated values, with a header
+    #[value(name = "csv,header")]
+    CsvWithHeader,
 }
 
 /// The `--format` option.
