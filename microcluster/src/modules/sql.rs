@@ -309,7 +309,7 @@ async fn run(
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.internal().permissions().is_some_and(db::Permissions::is_read_only)) {
         Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
-        None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
+        None => database.internal().run(text, consistency).await.map_err(of_given_sql),
     }
 }
 

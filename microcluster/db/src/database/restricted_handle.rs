@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Consistency, Database};
-use crate::entry::{Error, Permissions, QueryResult, Statement, Value};
+use crate::entry::{Error, Permissions, QueryResult, Statement};
 use crate::state::reads::local_queries;
 use crate::state::{Read, Reader};
 use crate::support::internal_handle::Internal;
@@ -25,19 +25,19 @@ impl Database {
         if self.is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
     }
 
-    /// Runs `sql` on the local replica if it only reads, as [`local_queries::read`] does for an unrestricted
+    /// Runs a text on the local replica if it only reads, as [`local_queries::read`] does for an unrestricted
     /// handle.
-    pub(super) async fn read_restricted(&self, sql: &str, parameters: Vec<Value>) -> Result<Read, Error> {
-        let (permissions, text, is_read_only) = (self.caller.permissions.clone(), sql.to_owned(), self.is_read_only());
+    pub(super) async fn read_restricted(&self, text: &Arc<Statement>) -> Result<Read, Error> {
+        let (permissions, own, is_read_only) = (self.caller.permissions.clone(), Arc::clone(text), self.is_read_only());
         let read = move |reader: &Reader| {
-            reader.restricted(permissions.as_ref(), &text, |sql| {
-                match local_queries::read_on(reader, sql, &parameters)? {
+            reader.restricted(permissions.as_ref(), &own.sql, |sql| {
+                match local_queries::read_on(reader, sql, &own.parameters)? {
                     Read::Writes if is_read_only => Err(Permissions::read_only()),
                     read => Ok(read),
                 }
             })
         };
-        self.read_sql(sql, move |readers, work_unit| readers.with_work_unit(work_unit, &read)).await
+        self.read_sql(&text.sql, move |readers, work_unit| readers.with_work_unit(work_unit, &read)).await
     }
 
     /// Runs the `parts` of a read-only client on one snapshot of the local replica.

@@ -1,14 +1,16 @@
 //! Executes SQL scripts from the CLI and REST clients as one transaction.
 
+use std::sync::Arc;
+
 use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
 use super::{Consistency, Database, WriteForm, WriteOptions};
-use crate::entry::{Body, Error, Parameters, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
+use crate::entry::{Body, Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
 use crate::state::Read;
 use crate::state::reads::local_queries;
-use crate::support::internal_handle::AsInternal;
+use crate::support::internal_handle::{AsInternal, Internal};
 
 impl Database {
     /// Executes a script of statements without parameters, in one transaction.
@@ -31,46 +33,53 @@ impl Database {
         parameters: Vec<Value>,
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
-        let (parameters, sql) = (parameters.into_values(sql)?, without_end(sql)?);
-        self.note_tables([sql]);
-        let verb = Verb::of(sql);
-        // One statement that changes rows needs neither the checks nor the splitting below.
-        if verb.changes_rows() && !parameters.is_empty() && is_single(sql) && !self.is_read_only() {
-            let statement = Statement { sql: sql.to_owned(), parameters };
-            return Ok(self.submit(Body::Statements([statement].into()), None).await?.1);
-        }
-        check_effect(std::iter::once(sql))?;
-        if !parameters.is_empty()
-            && let Some(parts) = parts(sql, &parameters)?
-        {
-            return self.internal().write(parts, WriteForm::Parts.into()).await;
-        }
-        if !verb.writes() {
-            self.reach(consistency).await?;
-            let values = parameters.clone();
-            let read = if self.caller.permissions.is_some() {
-                Box::pin(self.read_restricted(sql, values)).await
-            } else {
-                let text = sql.to_owned();
-                self.read_sql(sql, move |readers, work_unit| local_queries::read(readers, &text, &values, work_unit))
-                    .await
-            };
-            if let Read::Results(results) = read? {
-                return Ok(results);
-            }
-        }
-        // Boxed, so that the future of a read stays small.
-        if parameters.is_empty() {
-            Box::pin(self.script(sql.to_owned())).await
-        } else {
-            Box::pin(self.batch(vec![Statement { sql: sql.to_owned(), parameters }])).await
-        }
+        self.internal().run(Statement::with(sql, parameters)?, consistency).await
     }
 
     /// Executes a script that is known to write, in one transaction.
     pub(crate) async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
         let options = WriteOptions { is_checked: true, ..WriteForm::Script.into() };
         self.internal().write(vec![Statement::new(script)], options).await
+    }
+}
+
+impl Internal<Database> {
+    /// [`Database::sql`], for a caller that owns the text.
+    ///
+    /// # Errors
+    /// As for that method.
+    pub async fn run(&self, mut text: Statement, consistency: Consistency) -> Result<Vec<QueryResult>, Error> {
+        text.sql.truncate(without_end(&text.sql)?.len());
+        let (sql, has_parameters) = (text.sql.as_str(), !text.parameters.is_empty());
+        self.note_tables([sql]);
+        let verb = Verb::of(sql);
+        // One statement that changes rows needs neither the checks nor the splitting below.
+        if verb.changes_rows() && has_parameters && is_single(sql) && !self.is_read_only() {
+            return Ok(self.submit(Body::Statements([text].into()), None).await?.1);
+        }
+        check_effect(std::iter::once(sql))?;
+        if has_parameters && let Some(parts) = parts(sql, &text.parameters)? {
+            return self.write(parts, WriteForm::Parts.into()).await;
+        }
+        if !verb.writes() {
+            self.reach(consistency).await?;
+            let shared = Arc::new(text);
+            let read = if self.caller.permissions.is_some() {
+                Box::pin(self.read_restricted(&shared)).await
+            } else {
+                let text = Arc::clone(&shared);
+                self.read_sql(&shared.sql, move |readers, work_unit| {
+                    local_queries::read(readers, &text.sql, &text.parameters, work_unit)
+                })
+                .await
+            };
+            if let Read::Results(results) = read? {
+                return Ok(results);
+            }
+            text = Arc::unwrap_or_clone(shared);
+        }
+        // Boxed, so that the future of a read stays small.
+        if has_parameters { Box::pin(self.batch(vec![text])).await } else { Box::pin(self.script(text.sql)).await }
     }
 }
 
