@@ -236,7 +236,7 @@ fn an_existing_file_loses_no_rows() {
         cluster::start(&path, daemon.auto_init(address_free().to_string()))
     };
     let error = format!("{:?}", start(ChildRows::default()).unwrap_err());
-    assert!(error.contains("rebuilding p would delete or change rows of t"), "{error}");
+    assert!(error.contains("DROP TABLE p would delete or change rows of t"), "{error}");
     let daemon = start(ChildRows::Keep).unwrap();
     assert_eq!(count(&Connection::open(&path).unwrap()), 1);
     cluster::block_on(async move {

@@ -112,8 +112,8 @@ impl SchemaUpdate {
         SchemaUpdate { update: Update::Function(Arc::new(update)), name, ..Self::sql("") }
     }
 
-    /// Sets what happens to child rows if this migration drops a table in order to rebuild it. By default, the upgrade
-    /// fails if foreign keys would delete or change them. A table that is only dropped cascades as in SQLite.
+    /// Sets what happens to child rows if this migration drops or rebuilds a table. By default, the upgrade fails if
+    /// foreign keys would delete or change them.
     ///
     /// The option is not part of the migration's text, so you can add it to a released migration. It also applies when
     /// the migration runs after an import or a restore.

@@ -17,6 +17,7 @@ const RENAME_FIRST: &str = "PRAGMA legacy_alter_table = ON; ALTER TABLE p RENAME
 
 const CHILD: &str = "CREATE TABLE new (p REFERENCES p ON DELETE CASCADE); INSERT INTO new SELECT p FROM c;
     DROP TABLE c; ALTER TABLE new RENAME TO c";
+const UNLINK: &str = "CREATE TABLE new (p); INSERT INTO new SELECT p FROM c; DROP TABLE c; ALTER TABLE new RENAME TO c";
 const COPY_BOTH: &str = "CREATE TABLE p2 (id INTEGER PRIMARY KEY); CREATE TABLE c2 (p REFERENCES p2 ON DELETE CASCADE);
     INSERT INTO p2 SELECT * FROM p; INSERT INTO c2 SELECT * FROM c; DROP TABLE p; DROP TABLE c;
     ALTER TABLE p2 RENAME TO p; ALTER TABLE c2 RENAME TO c";
@@ -71,15 +72,19 @@ fn a_rebuild_fails_keeps_the_rows_or_cascades() {
 }
 
 #[test]
-fn other_migrations_are_not_affected() {
+fn any_drop_of_a_migration_protects_its_children() {
     virtual_time::run(async || {
         let cluster = Cluster::new(2).await;
         let (db, whole) = (cluster.db(1), format!("{COPY}; {RENAME}"));
         let keep = |sql: &str| SchemaUpdate::sql(sql).child_rows(ChildRows::Keep);
         for (migrations, children) in [
-            (vec!["DROP TABLE p".into()], Some(0)),
-            (vec!["DROP TABLE p; CREATE TABLE IF NOT EXISTS kept AS SELECT * FROM c".into()], Some(0)),
-            (vec!["DROP TABLE p".into(), SchemaUpdate::named_function("", |tx| tx.execute_batch("ANALYZE"))], Some(0)),
+            (vec!["DROP TABLE p".into()], None),
+            (vec![SchemaUpdate::sql("DROP TABLE p").child_rows(ChildRows::Cascade)], Some(0)),
+            // What drizzle-kit generates when a parent table is removed.
+            (vec![format!("DROP TABLE p; PRAGMA foreign_keys = OFF; {UNLINK}").into()], None),
+            (vec![keep(&format!("DROP TABLE p; PRAGMA foreign_keys = OFF; {UNLINK}"))], Some(1)),
+            (vec!["DROP TABLE p; CREATE TABLE IF NOT EXISTS kept AS SELECT * FROM c".into()], None),
+            (vec!["DROP TABLE p".into(), SchemaUpdate::named_function("", |tx| tx.execute_batch("ANALYZE"))], None),
             (vec![format!("DROP TABLE p; DROP TABLE c; {}", family("CASCADE")).into()], Some(1)),
             (vec![COPY_BOTH.into()], Some(1)),
             (vec![format!("{whole}; {CHILD}").into()], None),
@@ -177,9 +182,8 @@ fn a_session_drops_a_filled_parent_only_with_its_children() {
         session.execute_script(teardown, Vec::new()).await.unwrap();
 
         reset(&db, "CASCADE").await;
-        db.execute_batch(&format!("{MIGRATION_MARKER}; DROP TABLE p; CREATE TABLE kept AS SELECT * FROM c"))
-            .await
-            .unwrap();
+        let migration = db.execute_batch(&format!("{MIGRATION_MARKER}; DROP TABLE p")).await;
+        assert_matches!(migration, Err(Error::Refused { .. }));
     });
 }
 

@@ -53,7 +53,7 @@ pub struct SchemaOptions {
 
 impl SchemaOptions {
     /// Sets whether the migrations run with foreign keys. Default: `true`. Disable them if the application migrated on
-    /// a connection without them. Otherwise a table rebuild fails if it would cascade to the referencing rows.
+    /// a connection without them. Otherwise `DROP TABLE` fails if it would cascade to the referencing rows.
     pub fn foreign_keys(self, is_on: bool) -> Self {
         SchemaOptions { disables_foreign_keys: !is_on, ..self }
     }

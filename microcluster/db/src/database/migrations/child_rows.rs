@@ -7,18 +7,18 @@ use crate::sql::{Pragma, Setting, contains};
 use crate::state::rebuild_marker;
 use crate::support::internal_handle::AsInternal;
 
-/// What a table rebuild does to the rows whose foreign keys have an `ON DELETE` action. See
+/// What a migration's `DROP TABLE` does to the rows whose foreign keys have an `ON DELETE` action. See
 /// [`SchemaUpdate::child_rows`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChildRows {
-    /// The migration fails if the rebuild would delete or change such rows, unless it drops their table next.
+    /// The migration fails if the drop would delete or change such rows, unless it drops their table next.
     #[default]
     Protect,
     /// The migration runs with foreign keys off, even if its script turns them on. The upgrade fails if it leaves a new
     /// violation.
     Keep,
-    /// Dropping the old table deletes or changes the rows.
+    /// The drop deletes or changes the rows.
     Cascade,
 }
 

@@ -3,9 +3,6 @@
 //! Such a table is *damaged* until it is dropped too. Meanwhile only definitions without a query may run, and the
 //! transaction cannot commit. So nobody sees or copies the damage, whatever the drop was meant for.
 //!
-//! A released migration cannot be edited, and may rely on the cascade. It is therefore held to this rule only if it
-//! rebuilds the dropped table: another table takes one of its names.
-//!
 //! Only the first run decides. A log entry has the same effect with and without this module.
 
 use rusqlite::config::DbConfig;
@@ -23,8 +20,6 @@ const MARKER: &str = "check rebuilds of ";
 pub(super) struct Cascades {
     /// The running migration of an upgrade, unless its drops may cascade.
     migration: Option<String>,
-    /// The old and the new name of each table that a migration has renamed, oldest first.
-    renames: Vec<(String, String)>,
     /// That of the running statement.
     pending: Option<Cascade>,
     done: Vec<Cascade>,
@@ -33,26 +28,13 @@ pub(super) struct Cascades {
 /// A drop that has deleted or changed rows of other tables.
 #[derive(Debug)]
 struct Cascade {
-    /// The names that the dropped table has had, the last one first.
-    names: Vec<String>,
-    author: Author,
+    table: String,
+    /// The name of the upgrade's migration that has dropped it.
+    migration: Option<String>,
     /// The version of the schema after the drop. A rollback to a savepoint restores an earlier version, which is how
     /// this module learns of it.
     version: i32,
     damaged: Vec<Damaged>,
-    /// Another table has taken one of the `names`.
-    is_rebuild: bool,
-    /// A damaged table that a statement of a migration may have read.
-    exposed: Option<String>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Author {
-    Client,
-    /// A migration that a driver runs.
-    Driver,
-    /// The migration of an upgrade with this name.
-    Upgrade(String),
 }
 
 #[derive(Debug)]
@@ -99,8 +81,7 @@ impl Executor {
         if self.request_state.borrow().cascades.done.is_empty() || tables.reads.iter().all(is_catalog) {
             return Ok(());
         }
-        self.forget_undone_drops()?;
-        self.expose_damage()
+        self.check_cascades()
     }
 
     /// Called after a statement has succeeded.
@@ -108,11 +89,7 @@ impl Executor {
         if verb != Verb::Define || !work_unit::is_first_run() {
             return Ok(());
         }
-        let (state, removal) = (&mut *self.request_state.borrow_mut(), Removal::of(sql));
-        let cascades = &mut state.cascades;
-        if let (true, Some(Removal::Name(old, new))) = (state.is_migration, &removal) {
-            cascades.renames.push((old.clone(), new.clone()));
-        }
+        let (cascades, removal) = (&mut self.request_state.borrow_mut().cascades, Removal::of(sql));
         let pending = cascades.pending.take();
         if pending.is_none() && cascades.done.is_empty() {
             return Ok(());
@@ -133,9 +110,6 @@ impl Executor {
             {
                 table.changes.push((version, new.cloned()));
             }
-            for name in &cascade.names {
-                cascade.is_rebuild |= self.has_table(name)?;
-            }
         }
         Ok(())
     }
@@ -143,21 +117,14 @@ impl Executor {
     /// Called before a request or a closure is committed.
     pub(super) fn check_cascades(&self) -> Result<(), Stop> {
         self.forget_undone_drops()?;
-        self.expose_damage()?;
-        for cascade in self.request_state.borrow().cascades.done.iter().filter(|cascade| cascade.is_rebuild) {
-            if let Some(table) = &cascade.exposed {
-                return Err(cascade.rejection(table));
-            }
-        }
-        Ok(())
+        self.expose_damage()
     }
 
-    /// Fails if a client has damaged a table. Whether a migration rebuilds the dropped table is known only at its end.
+    /// Fails if a damaged table still exists.
     fn expose_damage(&self) -> Result<(), Stop> {
-        for cascade in self.request_state.borrow_mut().cascades.done.iter_mut().filter(|it| it.exposed.is_none()) {
-            match cascade.damaged.iter().find_map(Damaged::current_name) {
-                Some(table) if cascade.author == Author::Client => return Err(cascade.rejection(table)),
-                table => cascade.exposed = table.cloned(),
+        for cascade in &self.request_state.borrow().cascades.done {
+            if let Some(table) = cascade.damaged.iter().find_map(Damaged::current_name) {
+                return Err(cascade.rejection(table));
             }
         }
         Ok(())
@@ -178,25 +145,15 @@ impl Executor {
 
     /// Notes what a definition is about to damage. The cluster's own requests are checked only after a marker.
     fn find_cascade(&self, sql: &str) -> rusqlite::Result<()> {
-        let state = &mut *self.request_state.borrow_mut();
-        let author = match (&state.cascades.migration, self.scope.get()) {
-            _ if !work_unit::is_first_run() => return Ok(()),
-            (Some(migration), _) => Author::Upgrade(migration.clone()),
-            (None, Scope::User) if state.is_migration => Author::Driver,
-            (None, Scope::User) => Author::Client,
-            (None, Scope::Core) => return Ok(()),
-        };
+        let cascades = &mut self.request_state.borrow_mut().cascades;
+        if !work_unit::is_first_run() || cascades.migration.is_none() && self.scope.get() == Scope::Core {
+            return Ok(());
+        }
         let Some(Removal::Table(table)) = Removal::of(sql) else { return Ok(()) };
         let damaged: Vec<_> =
             self.descendants(&table)?.into_iter().map(|name| Damaged { name, changes: Vec::new() }).collect();
-        let mut names = vec![table];
-        for (old, new) in state.cascades.renames.iter().rev() {
-            if names.last().is_some_and(|name| name.eq_ignore_ascii_case(new)) {
-                names.push(old.clone());
-            }
-        }
-        let cascade = Cascade { names, author, version: 0, damaged, is_rebuild: false, exposed: None };
-        state.cascades.pending = Some(cascade).filter(|cascade| !cascade.damaged.is_empty());
+        let cascade = Cascade { table, migration: cascades.migration.clone(), version: 0, damaged };
+        cascades.pending = Some(cascade).filter(|cascade| !cascade.damaged.is_empty());
         Ok(())
     }
 
@@ -230,23 +187,19 @@ impl Executor {
 
 impl Cascade {
     fn rejection(&self, child: &str) -> Stop {
-        let advice = match &self.author {
-            Author::Upgrade(migration) => format!(
+        let advice = match &self.migration {
+            Some(migration) => format!(
                 "call child_rows(ChildRows::Keep) on the SchemaUpdate of migration {migration}, or accept the loss \
                  with ChildRows::Cascade"
             ),
-            Author::Client | Author::Driver => format!(
+            None => format!(
                 "run PRAGMA foreign_keys=OFF first, on the same connection. To remove the rows, delete them first, or \
                  drop {child} next in the same transaction"
             ),
         };
-        let action = match self.author {
-            Author::Client => "DROP TABLE",
-            Author::Driver | Author::Upgrade(_) => "rebuilding",
-        };
-        let table = self.names.last().map_or("", String::as_str);
+        let table = &self.table;
         Stop::refused(format!(
-            "{action} {table} would delete or change rows of {child}, because foreign keys are on; {advice}"
+            "DROP TABLE {table} would delete or change rows of {child}, because foreign keys are on; {advice}"
         ))
     }
 }
