@@ -131,7 +131,7 @@ impl Profile {
         if let Reading::Codes(sample) = self.readings.choose(context)? {
             return strings(sample, "for numbers, pass --decimal-point or --decimal-comma");
         }
-        if let Some(Sample { text, line }) = self.readings.unpadded_zero().filter(|_| !is_declared) {
+        if let Some(Sample { text, line }) = self.readings.unpadded_zero() {
             notes.push(format!(
                 "Column {name}: importing {text:?} on line {line} as a number; a TEXT column keeps zeros"
             ));

@@ -111,6 +111,7 @@ pub(super) enum ValueConversion {
     LastDigit,
     Shortened,
     Backslash,
+    Text,
     Date,
     Serial,
 }
@@ -128,6 +129,7 @@ impl ValueConversion {
             ValueConversion::Thousands => "as a number with thousands separators; --as-is keeps the text",
             ValueConversion::LastDigit => "as the nearest real, whose last digit differs; a TEXT column keeps it",
             ValueConversion::Backslash => "as written; to decode PostgreSQL's escapes, export with FORMAT csv there",
+            ValueConversion::Text => "as text, because --as-is applies to all columns",
             ValueConversion::Shortened => {
                 "as written, but a spreadsheet may have rounded it; to keep all digits, format the column as text there"
             }
@@ -227,10 +229,12 @@ impl Rules {
         let (plain, is_checked) = (self.number(cell), !self.options.as_is);
         let is_quantity = kind.is_numeric() && kind != ColumnPurpose::Boolean;
         let Some(number) = plain.or_else(|| self.number_with_thousands(cell).filter(|_| is_quantity)) else {
-            return if is_checked { self.convert_text(text, kind) } else { unchanged };
+            let kept = (Value::Text(text), kind.is_numeric().then_some(ValueConversion::Text));
+            return if is_checked { self.convert_text(text, kind) } else { Ok(kept) };
         };
         let fits = if kind == ColumnPurpose::Real { number.fits_real() || number.is_close } else { number.is_exact };
         let is_respelled = !number.is_plain || !kind.is_numeric() && (number.has_trailing_zero || number.is_infinite());
+        let has_groups = || text.contains('.') || text.trim_ascii().contains(GROUP_SPACES);
         let change = match kind {
             ColumnPurpose::Any | ColumnPurpose::Blob if self.is_string(cell) || !number.is_plain || !fits => {
                 return unchanged;
@@ -245,9 +249,7 @@ impl Rules {
             ColumnPurpose::Date(dates) if is_checked && !dates.is_instant(text, number.value.as_real()) => {
                 return Err(Misfit::Date(DateError::Number));
             }
-            _ if plain.is_none() || self.options.decimal_comma && text.trim_ascii().contains(GROUP_SPACES) => {
-                Some(ValueConversion::Thousands)
-            }
+            _ if plain.is_none() || self.options.decimal_comma && has_groups() => Some(ValueConversion::Thousands),
             _ if number.is_close => Some(ValueConversion::LastDigit),
             _ => is_respelled.then_some(ValueConversion::Spelling),
         };

@@ -20,8 +20,8 @@ fn a_point_that_may_separate_thousands_needs_proof_in_its_column() {
         ("", "a;b\nx;1.234.567\ny;950\n", "could be 1234567 (--decimal-comma) or a string"),
     ]);
     assert_imported(&[
-        ("a, b INTEGER", stock, "--decimal-comma", "'bolt' 12000 / 'nut' 1234 / 'clip' 950", ""),
-        ("", stock, "--decimal-point", "'bolt' 12.0 / 'nut' 1.234 / 'clip' 950.0", ""),
+        ("a, b INTEGER", stock, "--decimal-comma", "'bolt' 12000 / 'nut' 1234 / 'clip' 950", "thousands"),
+        ("", stock, "--decimal-point", "'bolt' 12.0 / 'nut' 1.234 / 'clip' 950.0", "keeps zeros"),
         ("a, b REAL", "a;b\nx;1.234\n", "--as-is", "'x' 1.234", ""),
         ("a, b REAL", "a;b\nx;1.234\ny;0.125\n", "", "'x' 1.234 / 'y' 0.125", ""),
         ("a, b TEXT", "a;b\nx;12.000\n", "", "'x' '12.000'", ""),
@@ -48,7 +48,7 @@ fn groups_of_digits_need_decimals_or_a_declaration() {
         ("a, b INTEGER", rooms, "", "0.5 101102 / 1.5 7", note),
         ("b REAL", "b\n\"1,234\"\n\"1,234,567\"\n", "", "1234.0 / 1234567.0", note),
         ("b REAL", "b\n1\u{a0}234.5\n1'234\n", "", "1234.5 / 1234.0", note),
-        ("b REAL", "b\n\"1,234.50\"\n", "--as-is", "'1,234.50'", ""),
+        ("b REAL", "b\n\"1,234.50\"\n", "--as-is", "'1,234.50'", "as text"),
         ("", "b\n\"1,234.50\"\n\"1,950\"\n", "", "1234.5 / 1950.0", note),
         ("", "b\n555 123 456\n", "--decimal-comma", "555123456", note),
     ]);
@@ -60,7 +60,7 @@ fn versions_are_neither_numbers_nor_strings_by_default() {
     assert_rejected(&[("", versions, "line 3: \"1.10\" in column a could be 1.1 (--decimal-point) or a string")]);
     assert_imported(&[
         ("", versions, "--as-is", "'1.9' / '1.10'", "as strings"),
-        ("", versions, "--decimal-point", "1.9 / 1.1", ""),
+        ("", versions, "--decimal-point", "1.9 / 1.1", "keeps zeros"),
         ("a REAL", versions, "", "1.9 / 1.1", ""),
         ("", "a\n1.9\n1.10\n-2.5\n", "", "1.9 / 1.1 / -2.5", "\"1.10\" on line 3 as a number"),
         ("", "a\n88.60\n120\n99.80\n", "", "88.6 / 120.0 / 99.8", "\"88.60\" on line 2 as a number"),
@@ -90,5 +90,14 @@ fn numbers_become_strings_only_with_a_note() {
         ("", "a;b\nx;1.5\ny;2,5\n", "", "'x' '1.5' / 'y' '2,5'", "use one decimal separator"),
         ("", "a\n$5\n$6\n", "", "'$5' / '$6'", "remove units"),
         ("", "a\nx\n1\ny\n", "", "'x' / '1' / 'y'", ""),
+    ]);
+}
+
+#[test]
+fn an_option_for_one_column_reports_what_it_does_to_another() {
+    assert_imported(&[
+        ("", "a,b\n12.5,1998.1\n9.9,1998.10\n", "--decimal-point", "12.5 1998.1 / 9.9 1998.1", "Column b"),
+        ("", "a;b\n12,5;29.100.113\n", "--decimal-comma", "12.5 29100113", "Column b"),
+        ("a DATE, b BOOLEAN", "a,b\n1850,TRUE\n", "--as-is", "1850 'TRUE'", "Column b"),
     ]);
 }
