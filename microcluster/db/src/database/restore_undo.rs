@@ -69,10 +69,6 @@ impl Database {
         corruption.verdict().map_or(result, |reason| Err(corrupt(reason)))
     }
 
-    fn keeps_replaced(&self) -> bool {
-        [MARK, VERDICT].iter().any(|name| self.state_dir().join(name).exists())
-    }
-
     /// Removes the replaced state whose files have this prefix.
     fn remove_replaced(&self, prefix: &str) -> io::Result<()> {
         let path = |name: &str| self.state_dir().join(format!("{prefix}{name}"));
@@ -99,6 +95,11 @@ impl Database {
 
 /// Keeps the state that a restore has replaced.
 impl Internal<Database> {
+    /// Whether this member keeps a replaced state.
+    pub fn keeps_replaced(&self) -> bool {
+        [MARK, VERDICT].iter().any(|name| self.state_dir().join(name).exists())
+    }
+
     /// Gives the present state a second name. Until a restore removes its first name, both are the same file.
     pub fn hold_state(&self) -> io::Result<HeldState> {
         let (state, held) = (self.inner.shared.readers.path(), self.state_dir().join(HELD));

@@ -398,6 +398,9 @@ async fn replace_tables(
         }
     };
     let (schema, is_upgrading) = schema_versions(file_level.clone(), node.upgrades.restorable_level().await?)?;
+    if is_upgrading && takeover != Takeover::Dropped {
+        undo::protect(node).await?;
+    }
     let (installation, changes) = migration_record::take_over(node, migrations, &file_level, &accepted_changes).await?;
     then.extend(installation);
     warnings.extend(changes);

@@ -132,3 +132,17 @@ async fn a_failed_restore_leaves_the_undo_of_the_one_before_it() {
     let mut files = std::fs::read_dir(member.dir().join("database/state")).unwrap();
     assert!(!files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with("earlier-")));
 }
+
+#[tokio::test]
+async fn a_failing_file_after_a_failing_backup_leaves_the_undo() {
+    let backup = backup_of_first_release("('twice', 5), ('twice', 5)").await;
+    let cluster = Cluster::start(1, |builder| builder.schema([LEASES, MILLISECONDS])).await;
+    let member = cluster.member(0);
+    execute(member, "INSERT INTO leases VALUES ('only in the cluster', 5000)").await;
+    member.client().restore(Cursor::new(backup), false).await.unwrap();
+    let script = format!("{LEASES}; INSERT INTO leases VALUES ('twice', 5), ('twice', 5)");
+    member.client().restore_with(Cursor::new(script), &first_version()).await.unwrap_err();
+    member.client().restore_replaced().await.unwrap();
+    member.state().lazy_database().wait().await.unwrap();
+    assert_eq!(number(member, "SELECT sum(until) FROM leases").await, 5000);
+}

@@ -7,7 +7,7 @@ use microcluster_client::{EventKind, RestoreOptions, RestoreReport};
 use rusqlite::Connection;
 
 use super::{RestoreError, Restores, Takeover, Versioning, restore_file};
-use crate::db::{AsInternal, Consistency};
+use crate::db::{AsInternal, Consistency, RestoreEpoch};
 use crate::error::Chain;
 use crate::membership::tables::schema;
 use crate::modules::feeds::events::Events;
@@ -53,6 +53,21 @@ pub(super) async fn roll_back(restores: &Restores, state: &State, node: &Node) -
     let db = node.system_db.clone();
     if let Ok(Err(error)) = blocking("replaced tables", move || db.internal().bring_back_earlier()).await {
         tracing::warn!(error = %Chain(&error), "cannot keep the tables that an earlier restore replaced");
+    }
+    Ok(())
+}
+
+/// Fails if the last restore's migrations fail, and this member can still undo it. Their error hides whether those of
+/// another file fail too, so a restore of that file could not be rolled back.
+pub(super) async fn protect(node: &Node) -> Result<(), RestoreError> {
+    let db = &node.system_db;
+    if node.upgrades.is_stuck()
+        && db.internal().keeps_replaced()
+        && db.read(Consistency::Local, RestoreEpoch::read).await?.awaits_migrations()
+    {
+        let message = "the migrations of the last restore fail, and this file needs migrations too; first run \
+                       `microctl restore --undo`, or correct the restored rows with `microctl sql`";
+        return Err(RestoreError::Schema(message.to_owned()));
     }
     Ok(())
 }
