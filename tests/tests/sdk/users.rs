@@ -1,6 +1,7 @@
 //! Users in an application: groups, the caller's identity, and closing open streams.
 
 mod forwarders;
+mod kept_users;
 mod lent_access;
 mod member_states;
 mod next_cluster;

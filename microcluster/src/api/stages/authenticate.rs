@@ -137,6 +137,10 @@ impl Client<'_> {
         if self.find_member(&node).await? {
             return Ok(None);
         }
+        // The new database has a quorum before it has the backup's users.
+        if self.context.state.lifecycle() == Lifecycle::Restoring {
+            return Err(LifecycleError::Initialising.into());
+        }
         let mut verdict = self.find_user(&node).await;
         if self.context.user.is_some() {
             return Ok(None);
