@@ -47,7 +47,7 @@ impl From<db::Error> for Error {
             db::Error::ResultLost | db::Error::ResultMismatch { .. } => Error::internal(message),
             error @ db::Error::Damaged { .. } => {
                 let message = "this member's database is corrupt; use another member, and run `microctl status`";
-                Error::internal(message).caused_by(error)
+                Error::unavailable(message).retry_after(1).caused_by(error)
             }
             error => Error::internal("database error; see the daemon's log for details").caused_by(error),
         }
@@ -160,7 +160,7 @@ mod tests {
             (E::OutcomeUnknown { waited: limit }, 504),
             (E::ResultLost, 500),
             (E::Fatal(text()), 500),
-            (E::Damaged { message: text() }, 500),
+            (E::Damaged { message: text() }, 503),
         ] {
             let what = format!("{error:?}");
             assert_eq!(Error::from(error).status().as_u16(), code, "{what}");
