@@ -52,7 +52,7 @@ impl RebuildRequest {
 pub(crate) struct Readmission {
     pub welcome: JoinResponse,
     pub secret: Secret,
-    /// The disk space that the snapshot needs.
+    /// Only for 0.2.0: the disk space that the snapshot needs.
     #[serde(default)]
     pub needed_bytes: u64,
 }

@@ -100,10 +100,7 @@ impl CoreShared {
             let readmission = member.ask(self, reason).await?;
             self.stop_member(Duration::ZERO).await;
             let dir = self.state.dir().clone();
-            let needed_bytes = readmission.needed_bytes;
-            let set_aside =
-                move || dir.set_aside_corrupt_database().and_then(|()| dir.make_space_for_rebuild(needed_bytes));
-            match blocking("damaged database", set_aside).await? {
+            match blocking("damaged database", move || dir.set_aside_corrupt_database()).await? {
                 Ok(()) => return Ok(readmission),
                 Err(error) => self.state.set_rebuild_obstacle(Some(Chain(&error).to_string())),
             }

@@ -91,14 +91,14 @@ impl StateDir {
             .map_err(failed("measure", &disk))
     }
 
-    /// The space that a rebuild would have, after it has removed the files of earlier ones. Fails if the disk rejects
-    /// writes for another reason than space.
+    /// The space that a rebuild would have, after it has removed the last one's corrupt files. Fails if the disk
+    /// rejects writes for another reason than space.
     pub fn space_for_rebuild(&self) -> Result<u64, FileError> {
         match StagedFile::write(&former_databases(&self.path).join("probe"), b"\n", MODE_PUBLIC, Links::Replace) {
             Err(error) if error.source.kind() != io::ErrorKind::StorageFull => Err(error),
             _ => {
-                let earlier = self.older_databases()?.into_iter().chain([self.corrupt_database()]);
-                Ok(self.free_database_bytes()?.saturating_add(earlier.map(|path| bytes_in(&path)).sum()))
+                let freed = self.irreplaceable_database()?.map_or_else(|| bytes_in(&self.corrupt_database()), |_| 0);
+                Ok(self.free_database_bytes()?.saturating_add(freed))
             }
         }
     }

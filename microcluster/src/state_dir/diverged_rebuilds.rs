@@ -1,8 +1,7 @@
 //! The notes of the rebuilds for differing data, and the databases that they have replaced.
 //!
 //! Such a database may hold rows that no other member has, as does one whose writes the cluster has lost in a rollback.
-//! A later rebuild therefore renames `database.damaged` to `database.damaged.ID`, and deletes it only if it needs the
-//! space.
+//! A later rebuild therefore renames `database.damaged` to `database.damaged.ID`, and never deletes it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -67,35 +66,28 @@ impl StateDir {
         }
     }
 
-    /// Deletes the databases of earlier rebuilds, oldest first, until so many bytes are free.
-    pub fn make_space_for_rebuild(&self, needed_bytes: u64) -> Result<(), FileError> {
-        for older in self.older_databases()? {
-            if self.free_database_bytes()? < needed_bytes {
-                tracing::warn!(path = %older.display(), "deleting a diverged database to make space for a rebuild");
-                remove_directory(&older)?;
-            }
+    /// The Raft ID of `database.damaged`, if that may hold rows that no other member has.
+    pub(super) fn irreplaceable_database(&self) -> Result<Option<u64>, FileError> {
+        let latest = self.corrupt_database();
+        let notes = [state_files::DIVERGED, state_files::DIVERGED_REPORTED];
+        let has_lost_writes = notes.iter().any(|note| latest.join(note).exists());
+        let rebuilds = if latest.exists() { self.diverged_rebuilds()? } else { Vec::new() };
+        // The marker of a corrupt database may be unreadable.
+        if !has_lost_writes && !rebuilds.iter().any(|it| it.has_diverged) {
+            return Ok(None);
         }
-        Ok(())
+        let has_diverged = |node_id| rebuilds.iter().any(|it| it.has_diverged && it.node_id == node_id);
+        Ok(condemned_node(&latest).map_err(failed("read", &latest))?.filter(|id| has_lost_writes || has_diverged(*id)))
     }
 
     /// Frees the name `database.damaged`.
     pub(super) fn retire_corrupt_database(&self) -> Result<(), FileError> {
         let latest = self.corrupt_database();
-        if !latest.exists() {
-            return Ok(());
+        match self.irreplaceable_database()? {
+            Some(node_id) => fs::rename(&latest, self.older_database(node_id)).map_err(failed("rename", &latest)),
+            None if latest.exists() => remove_directory(&latest),
+            None => Ok(()),
         }
-        let notes = [state_files::DIVERGED, state_files::DIVERGED_REPORTED];
-        let has_lost_writes = notes.iter().any(|note| latest.join(note).exists());
-        let rebuilds = self.diverged_rebuilds()?;
-        let has_diverged = |node_id| rebuilds.iter().any(|it| it.has_diverged && it.node_id == node_id);
-        // The marker of a corrupt database may be unreadable.
-        if (has_lost_writes || rebuilds.iter().any(|it| it.has_diverged))
-            && let Some(node_id) = condemned_node(&latest).map_err(failed("read", &latest))?
-            && (has_lost_writes || has_diverged(node_id))
-        {
-            return fs::rename(&latest, self.older_database(node_id)).map_err(failed("rename", &latest));
-        }
-        remove_directory(&latest)
     }
 
     /// The directories `database.damaged.ID`, oldest first.
@@ -123,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_diverged_database_outlasts_later_rebuilds_until_they_need_its_space() {
+    fn a_diverged_database_outlasts_later_rebuilds() {
         let parent = tempfile::tempdir().unwrap();
         let dir = StateDir::open(parent.path()).unwrap();
         for (node_id, has_diverged) in [(1, true), (2, false), (3, false)] {
@@ -131,12 +123,9 @@ mod tests {
             condemn_for_corruption(&dir.database(), node_id, "reason").unwrap();
             dir.add_diverged_rebuild(DivergedRebuild { node_id, has_diverged, ..DivergedRebuild::default() }).unwrap();
             dir.set_aside_corrupt_database().unwrap();
-            dir.make_space_for_rebuild(1).unwrap();
         }
         let kept = || [1, 2, 3].map(|id| dir.replaced_database(id));
         assert_eq!(kept(), [Some(dir.path().join("database.damaged.1")), None, Some(dir.corrupt_database())]);
-        dir.make_space_for_rebuild(u64::MAX).unwrap();
-        assert_eq!(kept(), [None, None, Some(dir.corrupt_database())]);
     }
 
     #[test]
@@ -148,6 +137,8 @@ mod tests {
             condemn_for_corruption(&dir.database(), node_id, "reason").unwrap();
             dir.set_aside_corrupt_database().unwrap();
             fs::write(dir.corrupt_database().join(note), "").unwrap();
+            // A rebuild must not count on the space of lost writes.
+            assert_eq!(dir.irreplaceable_database().unwrap(), (note != "other").then_some(node_id));
         }
         assert_eq!([1, 2, 3].map(|id| dir.replaced_database(id).is_some()), [true, true, false]);
     }
