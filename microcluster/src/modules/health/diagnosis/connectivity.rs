@@ -60,6 +60,9 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         if !voters.is_empty() || missed.is_empty() {
             problems.push(Problem::NoQuorum { unresponsive: voters });
         }
+        // Mounting one volume may restore the quorum, without the loss that a recovery risks.
+        let empty = list(without_data().filter(is_voter).map(|it| &it.name));
+        problems.extend((!empty.is_empty()).then_some(Problem::MajorityWithoutData { members: empty }));
         problems.extend((!missed.is_empty()).then_some(Problem::VotersLackArchive { members: missed }));
         problems.extend((!members.is_empty()).then_some(Problem::PossibleVoters { members }));
     }
@@ -188,10 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_majority_without_data_is_sent_to_disaster_recovery() {
+    fn an_outage_names_every_voter_without_data() {
         let mut survey = Survey::example("c1", &["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
         survey.members[1].lacks_data = true;
-        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::NoQuorum { unresponsive: "c3".into() }]);
+        assert_eq!(
+            diagnosis::of(&survey, Timestamp::now()),
+            [Problem::NoQuorum { unresponsive: "c3".into() }, Problem::MajorityWithoutData { members: "c2".into() }]
+        );
         survey.members[2].lacks_data = true;
         assert_eq!(
             diagnosis::of(&survey, Timestamp::now()),

@@ -108,7 +108,7 @@ declare_problems! {
         label: "majority_without_data", severity: Error, rank: Rank::Outage, writes: Stop(Voters), topic: Quorum,
         explained_by: [],
         message: ("Too few voters have data: the database is missing or corrupt on {members}."),
-        next_step: ("Unless their files can be brought back, follow the disaster recovery guide."),
+        next_step: ("Mount their volumes, or bring their files back. Otherwise follow the disaster recovery guide."),
         handbook: "If a volume is not mounted, mount it and restart the daemon. Otherwise see [Disaster \
             recovery](disaster-recovery.md).",
     }
