@@ -250,7 +250,8 @@ async fn a_rollback_after_a_power_loss_is_reported_with_a_way_to_get_the_rows() 
     }
 
     cluster.members[2].spawn();
-    status_says(&cluster.members[0], "microctl backup fetch database.damaged FILE").await;
+    let status = status_says(&cluster.members[0], "microctl backup fetch database.damaged FILE").await;
+    assert!(status.contains("database.damaged.ID"), "{status}");
     let (last, scratch) = (&cluster.members[2], tempfile::tempdir().unwrap());
     let (kept, file) = (last.dir().join("database.damaged"), scratch.path().join("lost.db"));
     microctl(last, &["backup", "fetch", kept.to_str().unwrap(), file.to_str().unwrap()]).await.done();

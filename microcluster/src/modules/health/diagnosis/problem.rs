@@ -216,8 +216,8 @@ declare_problems! {
         label: "diverged", severity: Error, rank: Rank::Cause, writes: Continue, topic: Replicas, explained_by: [],
         message: ("Acknowledged writes may be lost: members were rolled back to an older copy."),
         next_step: (
-            "The lost writes are in database.damaged on {member}. To get the rows as an SQLite file, run in its parent \
-             directory: microctl backup fetch database.damaged FILE"
+            "The lost writes are in database.damaged on {member}, or in database.damaged.ID after another rebuild. To \
+             get the rows as an SQLite file, run in its parent directory: microctl backup fetch database.damaged FILE"
         ),
         handbook: "A majority continued from [disk snapshots](backup.md#disk-snapshots). The named member had newer \
             writes, and was rebuilt. The message clears after a day. Despite the name of its kind, it does not report \
