@@ -36,7 +36,8 @@ async fn a_request_runs_on_its_target_or_nowhere() {
     let sql = r#"{"query": "SELECT 9223372036854775807"}"#;
     let results = microctl_with(first, &["query", "-d", "@-", "/core/internal/sql"], sql).await.done();
     assert_eq!(json(&results)["Results"][0]["rows"][0][0], i64::MAX);
-    assert!(microctl(first, &["tokens", "add", "c2"]).await.failed().starts_with("a member named c2 already exists"));
+    let error = microctl(first, &["tokens", "add", "c2"]).await.failed();
+    assert!(error.starts_with("a member named c2 already exists") && error.contains("c2 --keep-rows"), "{error}");
 }
 
 #[tokio::test]

@@ -94,7 +94,7 @@ pub(super) async fn machine_approve(
         // The daemon calls a member a "remote", which clients of the Go daemon expect.
         (Err(error), Some(name)) if error.code() == Some(409) && client.cluster_member(&name).await.is_ok() => {
             let message =
-                format!("a member named {name} already exists; use another name, or remove that member first");
+                format!("a member named {name} already exists; use another name, or remove it first with --keep-rows");
             Err(Error::status(409, message).into())
         }
         (Err(error), _) => Err(error.into()),

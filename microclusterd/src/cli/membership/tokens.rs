@@ -58,7 +58,7 @@ pub(crate) async fn add(client: &Client, name: &Name, expire_after: Duration) ->
         Err(error) if error.code() == Some(409) && client.cluster_member(name).await.is_ok() => {
             let message = format!(
                 "a member named {name} already exists; use another name, or remove it first with `microctl cluster \
-                 remove {name}`"
+                 remove {name} --keep-rows`"
             );
             Err(Error::status(409, message))
         }
