@@ -285,3 +285,18 @@ async fn a_certificate_is_healthy_only_if_a_client_would_accept_it() {
     names.iter().for_each(|name| write_pair(files.path(), name, &installed));
     status_shows(member.dir(), HEALTHY).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_failure_of_a_removed_job_is_not_reported() {
+    static RELEASE: AtomicUsize = AtomicUsize::new(1);
+    let mut cluster = Cluster::start(1, |builder| match RELEASE.load(Ordering::Relaxed) {
+        1 => builder.persistent_job("report", HOUR, async |_| Err(Error::internal("no mail"))),
+        _ => builder,
+    })
+    .await;
+    status_shows(cluster.member(0).dir(), "The job report is failing").await;
+    RELEASE.store(2, Ordering::Relaxed);
+    cluster.member_mut(0).stop().await;
+    cluster.member_mut(0).start().await;
+    status_shows(cluster.member(0).dir(), HEALTHY).await;
+}

@@ -124,6 +124,8 @@ async fn reported(node: &Node, progress: &JobProgress) -> Result<BTreeMap<String
         return Ok(BTreeMap::new());
     }
     let mut jobs = recorded(&node.system_db).await?;
+    // Nothing clears the failure of a job that a release has removed.
+    jobs.retain(|name, _| progress.declared.contains(name));
     let running = running_on(node, progress, part.member).await;
     if running.generation == Some(part.generation) {
         jobs = running.jobs;
