@@ -174,7 +174,7 @@ async fn a_member_with_different_entries_is_rebuilt_before_it_responds_to_reads(
         assert!(log.contains("delete none of this member's files") && !log.contains("panicked"), "{log}");
         assert!(last.dir().join("database.damaged").exists(), "its own entries are deleted");
         cluster.settled(&["c1", "c2", "c3"]).await;
-        status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;
+        status_says(&cluster.members[0], "The lost writes are in database.damaged on c3,").await;
         let events = microctl(&cluster.members[0], &["events"]).await.done();
         assert_eq!(events.matches("c3 had writes that the cluster lost in a rollback").count(), 1, "{events}");
         cluster.all_same(3).await;
@@ -217,7 +217,7 @@ async fn a_snapshot_does_not_overwrite_entries_that_the_cluster_has_lost() {
     .await;
 
     cluster.members[2].spawn();
-    status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;
+    status_says(&cluster.members[0], "The lost writes are in database.damaged on c3,").await;
     assert!(cluster.members[2].dir().join("database.damaged").exists());
 }
 
@@ -274,7 +274,7 @@ async fn the_other_members_report_a_rollback_while_the_rebuild_waits() {
         assert!(!status.contains("Repair the disk"), "{status}");
     }
     fs::remove_file(limit).unwrap();
-    status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;
+    status_says(&cluster.members[0], "The lost writes are in database.damaged on c3,").await;
 }
 
 /// The leader knows that this member had more entries. Those that remain agree with the leader's
