@@ -6,6 +6,7 @@ mod merge;
 use crate::components::OptionalComponents;
 use crate::config::Settings;
 use crate::db::ModuleSchemas;
+use crate::membership::tables::machines;
 use crate::module::Module;
 use crate::routes;
 use crate::state::DaemonSlot;
@@ -93,6 +94,7 @@ impl Application {
                 "Builder::serves_schema_since({since}) names more than the {updates} schema migrations"
             ));
         }
+        machines::check_migrations(&self.root.schema)?;
         let calls = [("schema", self.root.schemas), ("api_extensions", self.api_extension_lists)];
         let Some((name, _)) = calls.into_iter().find(|(_, count)| *count > 1) else { return Ok(()) };
         Err(format!("Builder::{name} was called twice; pass all entries in one list, oldest first"))

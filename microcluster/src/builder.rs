@@ -357,6 +357,16 @@ mod tests {
             (builder().schema(["CREATE TABLE b (x)"]), "Builder::schema was called twice"),
             (builder().api_extensions(["b"]), "Builder::api_extensions was called twice"),
             (
+                Daemon::builder(dir.path())
+                    .schema(["CREATE TABLE a (x)".to_owned(), format!("{} DROP TABLE a", crate::MACHINES_TABLE)]),
+                "core_machines is empty until",
+            ),
+            (
+                Daemon::builder(dir.path())
+                    .schema([crate::MACHINES_TABLE, "DROP TABLE core_machines; CREATE TABLE core_machines (id, name)"]),
+                "without its constraint filled_by_microcluster",
+            ),
+            (
                 builder().serves_schema_since(2),
                 "Builder::serves_schema_since(2) names more than the 1 schema migrations",
             ),

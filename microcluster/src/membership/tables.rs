@@ -5,6 +5,7 @@ pub mod columns;
 pub mod comparison;
 pub mod data_deletion;
 pub mod departures;
+pub mod empty_schema;
 pub mod events;
 pub mod machines;
 pub mod marks;

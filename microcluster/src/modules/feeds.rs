@@ -27,8 +27,8 @@ use crate::supervisor::Task;
 use readers::Readers;
 use type_erased::Histories;
 
+pub(crate) use feed::Feeds;
 pub use feed::{Feed, FeedChange, feed_table};
-pub(crate) use feed::{Feeds, schema_alone};
 pub use history::{Columns, History};
 pub use retention::Kept;
 pub use subscriber::{FollowError, Follower};

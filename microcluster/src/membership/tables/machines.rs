@@ -6,6 +6,7 @@
 use microcluster_client::Name;
 use rusqlite::Connection;
 
+use super::empty_schema::schema_alone;
 use crate::db::{self, AsInternal, SchemaUpdate, SystemTables, Transaction};
 
 /// The migration that creates `core_machines`, a table with one row for each machine. The daemon fills it, and your
@@ -32,7 +33,8 @@ use crate::db::{self, AsInternal, SchemaUpdate, SystemTables, Transaction};
 /// - **Nothing else deletes a row.** A restore brings the backup's rows, and the daemon then adds the newer members.
 /// - **The import of a Go daemon's dump** turns its members into machines, if the first migration contains this text.
 ///
-/// Columns that you add need a default. The daemon recognises the table by the name of its `CHECK` constraint.
+/// Only the first migration may continue after this text. Columns that you add need a default. The daemon recognises
+/// the table by the name of its `CHECK` constraint, so a rebuild must keep that.
 pub const MACHINES_TABLE: &str = "CREATE TABLE core_machines (
     id INTEGER PRIMARY KEY AUTOINCREMENT,
     name TEXT NOT NULL UNIQUE,
@@ -83,12 +85,36 @@ pub(crate) fn is_created_by(migration: &SchemaUpdate) -> bool {
     migration.internal().text().is_some_and(|text| text.contains(MACHINES_TABLE))
 }
 
+/// Rejects migrations that would find the table empty, or after which the daemon would no longer recognise it.
+pub(crate) fn check_migrations(schema: &[SchemaUpdate]) -> Result<(), &'static str> {
+    let Some(creator) = schema.iter().position(is_created_by) else { return Ok(()) };
+    let mut texts = schema[creator..].iter().filter_map(|update| update.internal().text());
+    let rest = texts.next().and_then(|text| text.split_once(MACHINES_TABLE)).map_or("", |(_, rest)| rest);
+    // The first migration has no rows to convert.
+    if creator > 0 && !rest.trim_matches([';', ' ', '\n']).is_empty() {
+        return Err("core_machines is empty until the migration with MACHINES_TABLE has ended; move the SQL after \
+                    that text into the next migration");
+    }
+    if texts.any(|text| text.contains("core_machines"))
+        && let Some(db) = schema_alone(schema)
+        && db.table_exists(None, "core_machines") == Ok(true)
+        && db.query_row(EXISTS, (), |row| row.get(0)) == Ok(false)
+    {
+        return Err("a migration rebuilds core_machines without its constraint filled_by_microcluster, so the daemon \
+                    would no longer fill it; copy that constraint from MACHINES_TABLE");
+    }
+    Ok(())
+}
+
 /// Makes the migration that creates the table fill it too, so that later migrations find the members.
 pub(crate) fn with_first_rows(migration: SchemaUpdate) -> SchemaUpdate {
     if !is_created_by(&migration) {
         return migration;
     }
-    migration.into_internal().followed_by(format!("{};\n{}", update("true"), insert("true")))
+    // After a restore with `--keep members`, the old rows also name the members that have yet to join.
+    let awaited = "INSERT INTO core_machines (name) SELECT name FROM core_cluster_kept_marks
+        WHERE name NOT IN (SELECT name FROM core_machines) ORDER BY name";
+    migration.into_internal().followed_by(format!("{};\n{};\n{awaited}", update("true"), insert("true")))
 }
 
 /// The names of the machines that need a [`sync`].

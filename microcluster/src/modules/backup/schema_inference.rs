@@ -12,7 +12,7 @@ use microcluster_client::sql::tokens::begins_with;
 
 use crate::db::rusqlite::{self, Connection};
 use crate::db::{AsInternal, SchemaUpdate, created_tables};
-use crate::modules::feeds::schema_alone;
+use crate::membership::tables::empty_schema::schema_alone;
 
 /// How the operator or the application states a file's version.
 const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";

@@ -25,6 +25,7 @@ use super::retention::Kept;
 use crate::application::Application;
 use crate::db::{self, AsInternal, Consistency, Counter, Database, Level, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
+use crate::membership::tables::empty_schema::schema_alone;
 use crate::membership::upgrade::{Script, Triggers};
 use crate::mistakes::warn_once;
 use crate::module::Module;
@@ -366,14 +367,6 @@ impl Triggers for Feeds {
 }
 
 type Plans = Result<Vec<String>, String>;
-
-/// An empty database with the schema of the application; `None` if only a cluster can have it.
-pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
-    let connection = Connection::open_in_memory().ok()?;
-    connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_ATTACHED, 0).ok()?;
-    schema.iter().try_for_each(|update| connection.execute_batch(update.internal().text()?).ok())?;
-    Some(connection)
-}
 
 /// What the names of the triggers begin with that are in the way.
 fn triggers_in_the_way(error: &db::Error) -> Option<String> {

@@ -9,7 +9,7 @@ use microcluster::{Builder, InitConfig, MACHINES_TABLE, SchemaUpdate};
 use microcluster_db::internal::AsInternal;
 
 use super::{STATES, backup, bootstrap_from, execute, texts};
-use crate::lifecycle::journal::{remove, status_shows};
+use crate::lifecycle::journal::{microctl_at, remove, status_shows};
 
 const DISKS: &str = "CREATE TABLE disks (member TEXT)";
 const TRIGGER: &str =
@@ -103,4 +103,20 @@ async fn a_migration_that_is_new_after_a_restore_is_still_rejected() {
     cluster.member_mut(0).start().await;
     status_shows(cluster.member(0).dir(), "core_cluster_members").await;
     assert_eq!(texts(cluster.member(0), "SELECT name FROM sqlite_schema WHERE name = 'forget'").await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_conversion_finds_the_kept_members_of_an_older_backup() {
+    let old = Cluster::start(2, |builder| builder.schema([DISKS])).await;
+    execute(old.member(0), "INSERT INTO disks VALUES ('n1'), ('n2')").await;
+    let file = backup(old.member(0)).await;
+    let conversion = "CREATE TABLE owners AS SELECT name FROM disks JOIN core_machines ON name = member";
+    let mut new = Cluster::start(0, move |builder| builder.schema([DISKS, MACHINES_TABLE, conversion])).await;
+    let first = new.add_uninitialised().await;
+    let (path, address) = (first.dir().join("source"), first.address().to_string());
+    std::fs::write(&path, file).unwrap();
+    let init = ["init", "n1", &address, "--bootstrap", "--restore", path.to_str().unwrap()];
+    microctl_at(first.dir(), &[&init[..], &["--keep", "members", "--beside"]].concat()).await.done();
+    assert_eq!(texts(first, "SELECT name FROM owners ORDER BY name").await, "n1 n2");
+    assert_eq!(texts(first, STATES).await, "n1=member n2=absent");
 }

@@ -15,8 +15,8 @@ use rusqlite::Connection;
 
 use super::RestoreError;
 use crate::db::{ApplicationFileError, AsInternal, Autoincrement, Consistency, Counter, SchemaUpdate, Statement};
+use crate::membership::tables::empty_schema::schema_alone;
 use crate::membership::tables::pending_jumps::{self, PendingJump};
-use crate::modules::feeds::schema_alone;
 use crate::node::Node;
 use crate::tasks::blocking;
 

@@ -11,8 +11,9 @@ use crate::db::{
     ApplicationFileError, AsInternal, Consistency, Definition, DumpOrigin, Level, ModuleSchemas, ModuleVersions,
     SchemaUpdate, adopt_definitions, level,
 };
+use crate::membership::tables::empty_schema::schema_alone;
 use crate::modules::backup::schema_inference::{Definitions, Objects, Versions, named_tables};
-use crate::modules::feeds::{Feeds, schema_alone};
+use crate::modules::feeds::Feeds;
 use crate::node::Node;
 use crate::tasks::blocking;
 
