@@ -269,6 +269,42 @@ async fn rows_that_are_added_together_may_come_in_any_order() {
     members_agree(&cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_orphan_in_one_table_admits_none_in_another() {
+    let cluster = Cluster::new(2).await;
+    let db = cluster.db(1);
+    done(
+        &db,
+        "CREATE TABLE turbines (id INTEGER PRIMARY KEY); CREATE TABLE alarms (turbine REFERENCES turbines);
+         CREATE TABLE orders (turbine REFERENCES turbines); INSERT INTO turbines VALUES (1)",
+    )
+    .await;
+    done(&db, "PRAGMA foreign_keys = unchecked; INSERT INTO alarms VALUES (7)").await;
+    let error = run(&db, "INSERT INTO orders VALUES (7); INSERT INTO orders VALUES (1)").await.unwrap_err();
+    assert!(error.to_string().contains("FOREIGN KEY"), "{error}");
+    assert_eq!(count(&cluster, 1, "orders").await, 0);
+    members_agree(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_in_any_order_do_not_disable_the_keys_of_a_statement_with_parameters() {
+    let cluster = Cluster::new(2).await;
+    let db = cluster.db(1);
+    done(
+        &db,
+        "CREATE TABLE turbines (id INTEGER PRIMARY KEY); CREATE TABLE alarms (turbine REFERENCES turbines);
+         CREATE TABLE orders (turbine REFERENCES turbines)",
+    )
+    .await;
+    let parts = vec![
+        Statement::new("INSERT INTO orders VALUES (1); INSERT INTO turbines VALUES (1)"),
+        Statement::with("INSERT INTO alarms VALUES (?1)", [9_i64]).unwrap(),
+    ];
+    let error = db.internal().write(parts, WriteForm::Parts.into()).await.unwrap_err();
+    assert!(error.to_string().contains("FOREIGN KEY"), "{error}");
+    assert_eq!(count(&cluster, 1, "alarms").await, 0);
+}
+
 #[test]
 fn statements_do_what_they_do_in_sqlite() {
     virtual_time::run(async || {

@@ -241,7 +241,7 @@ impl Executor {
             Rules::SqliteCompatibility => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
             // With a trusted schema, views can use full-text search. The authorizer rejects what differs between
             // members, also in views and triggers.
-            Rules::WorkLimits | Rules::Savepoints | Rules::SecureRandom => {
+            Rules::WorkLimits | Rules::Savepoints | Rules::SecureRandom | Rules::ExactGuards => {
                 "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON"
             }
         })?;

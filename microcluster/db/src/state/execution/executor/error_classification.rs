@@ -63,7 +63,7 @@ impl Executor {
         let extended = error.sqlite_extended_error_code();
         if extended == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB) {
             let message = match self.rules.get() {
-                Rules::WorkLimits | Rules::Savepoints | Rules::SecureRandom => {
+                Rules::WorkLimits | Rules::Savepoints | Rules::SecureRandom | Rules::ExactGuards => {
                     "a full-text index does not match its table: rebuild it with \
                     INSERT INTO name(name) VALUES ('rebuild'), where name is that of the index"
                         .to_owned()

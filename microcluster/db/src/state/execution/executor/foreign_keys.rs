@@ -41,12 +41,17 @@ impl Orphans {
 impl Executor {
     /// The present violations, which the request may keep. Earlier rules allow none.
     pub(super) fn orphans(&self) -> rusqlite::Result<Orphans> {
+        self.orphans_of(|_| true)
+    }
+
+    /// The present violations in the tables whose names `is_wanted` accepts.
+    pub(super) fn orphans_of(&self, is_wanted: impl Fn(&str) -> bool) -> rusqlite::Result<Orphans> {
         let mut orphans = Orphans::default();
         if self.rules.get() < Rules::Savepoints {
             return Ok(orphans);
         }
         self.as_engine(|connection| {
-            for table in children(connection)? {
+            for table in children(connection)?.into_iter().filter(|table| is_wanted(table)) {
                 let mut add = |key: String| {
                     orphans.add(key);
                     false

@@ -1,7 +1,7 @@
 //! Per-request state that spans statements: the effects of directives, such as foreign keys disabled until a final
 //! check, and the virtual tables of a dump.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::config::DbConfig;
 use rusqlite::{OptionalExtension, Statement, TransactionState};
@@ -63,6 +63,8 @@ pub(super) struct RequestState {
     pub is_unordered: bool,
     /// The tables to which an unordered request has added rows.
     written: BTreeSet<String>,
+    /// The violations that each of these tables had before its first write.
+    table_orphans: BTreeMap<String, Orphans>,
 }
 
 impl Executor {
@@ -78,7 +80,9 @@ impl Executor {
         self.guard.take_directive();
         self.guard.take_suspects();
         if is_unordered {
-            self.request_state.borrow_mut().orphans = Some(self.orphans()?);
+            if self.rules.get() < Rules::ExactGuards {
+                self.request_state.borrow_mut().orphans = Some(self.orphans()?);
+            }
             self.set_keys(false)?;
         }
         Ok(())
@@ -211,6 +215,25 @@ impl Executor {
         Ok(())
     }
 
+    /// Whether the request is unordered, and checks each table against its own earlier violations.
+    pub(super) fn checks_each_table(&self) -> bool {
+        self.request_state.borrow().is_unordered && self.rules.get() >= Rules::ExactGuards
+    }
+
+    /// Called before a statement runs. Finds the violations in the tables that it is the first to write.
+    pub(super) fn note_table_orphans(&self) -> rusqlite::Result<()> {
+        if !self.checks_each_table() {
+            return Ok(());
+        }
+        for table in &self.guard.touched().writes {
+            if !self.request_state.borrow().table_orphans.contains_key(table) {
+                let orphans = self.orphans_of(|name| name.eq_ignore_ascii_case(table))?;
+                self.request_state.borrow_mut().table_orphans.insert(table.clone(), orphans);
+            }
+        }
+        Ok(())
+    }
+
     /// Notes the tables that a statement of a text has written.
     pub(super) fn note_written(&self, touched: &AccessedTables) {
         let mut state = self.request_state.borrow_mut();
@@ -240,6 +263,12 @@ impl Executor {
         if state.is_unordered {
             if self.guard.take_changes_rows() {
                 return Err(Stop::refused("what deletes or updates rows has to follow the foreign keys"));
+            }
+            if self.checks_each_table() {
+                return state.written.iter().try_for_each(|table| {
+                    let known = state.table_orphans.get(table).cloned().unwrap_or_default();
+                    self.check_keys(Some(vec![table.clone()]), known)
+                });
             }
             let tables = state.written.iter().cloned().collect();
             return self.check_keys(Some(tables), state.orphans.clone().unwrap_or_default());

@@ -181,6 +181,10 @@ impl Executor {
         if part.parameters.is_empty() {
             return self.run_script(&part.sql, collected);
         }
+        // Its tables are not noted, so the final check would miss them.
+        if self.checks_each_table() {
+            return Err(Stop::refused("a statement with parameters has to follow the foreign keys"));
+        }
         let index = collected.next();
         let place = || if index == 0 { String::new() } else { format!("statement {}: ", index + 1) };
         self.run_statement(index, part, scope, collected).map_err(|stop| self.placed(stop, place()))
@@ -280,6 +284,7 @@ impl Executor {
         self.guard_cascades(sql, verb)?;
         self.find_stored_names(sql, verb)?;
         self.note_old_orphans(sql)?;
+        self.note_table_orphans()?;
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }

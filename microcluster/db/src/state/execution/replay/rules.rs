@@ -21,6 +21,8 @@ pub(crate) enum Rules {
     /// As [`Rules::Savepoints`]. `DELETE FROM sqlite_sequence` and `PRAGMA defer_foreign_keys = OFF` take effect, and
     /// new writes get a key for their random values.
     SecureRandom,
+    /// As [`Rules::SecureRandom`]. A text whose rows come in any order may keep only each table's own violations.
+    ExactGuards,
 }
 
 /// The rejections that earlier versions worded differently.
@@ -36,6 +38,7 @@ impl Rules {
     /// The rules for SQL that is applied to the state behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<Rules> {
         Ok(match level(connection)?.internal {
+            Level::EXACT_GUARDS.. => Rules::ExactGuards,
             Level::SECURE_RANDOM.. => Rules::SecureRandom,
             Level::SAVEPOINTS.. => Rules::Savepoints,
             Level::WORK_LIMITS.. => Rules::WorkLimits,
