@@ -201,6 +201,7 @@ fn remedy_for_delay(what: &str) -> &'static str {
         "the write" | "the transaction" => {
             "; change or delete many rows in batches, also before DROP TABLE, or set a longer timeout"
         }
+        "the read" => "; no timeout raises this limit, so read a smaller range, add an index, or query a backup",
         _ => "",
     }
 }

@@ -92,7 +92,8 @@ impl Chunker {
             && self.splitter.position() - start > REQUEST_BYTES_MAX
         {
             bail!(
-                "line {line}: the statement that starts here is longer than 16 MiB; is a quote or a semicolon missing?"
+                "line {line}: the statement that starts here is longer than 16 MiB; is a quote or a semicolon missing? \
+                 A dump with a blob of over 8 MiB needs `microctl restore`, which replaces all tables"
             );
         }
         if !self.is_ended {

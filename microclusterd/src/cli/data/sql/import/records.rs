@@ -241,7 +241,8 @@ impl Records {
             self.record_bytes += length;
             if self.record_bytes > REQUEST_BYTES_MAX {
                 bail!(
-                    "line {}: the row is longer than 16 MiB; add a missing quote, or pass `--quotes literal`",
+                    "line {}: the row is longer than 16 MiB; add a missing quote, or pass `--quotes literal`. \
+                     A blob of over 8 MiB cannot be imported; restore a dump or an SQLite file instead",
                     self.line
                 );
             }

@@ -91,4 +91,5 @@ fn rejections_name_the_line() {
     assert!(refused(row.repeat(17).as_bytes()).starts_with("line 1: more than 16 MiB of statements on one line"));
     let open = format!("SELECT 1;\nSELECT '{}", "x;\n".repeat(REQUEST_BYTES_MAX / 2));
     assert!(refused(open.as_bytes()).starts_with("line 2: the statement that starts here is longer than 16 MiB"));
+    assert!(refused(open.as_bytes()).contains("microctl restore"));
 }
