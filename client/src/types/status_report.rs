@@ -253,13 +253,16 @@ pub struct UpgradeStatus {
     /// Why the last attempt to apply the schema migrations failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The checksums of the member's pending SQL migrations without their comments, by `MODULE/NUMBER`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub migrations: BTreeMap<String, String>,
 }
 
 impl UpgradeStatus {
     /// Creates the status of an upgrade that is waiting for `members`, with the error of the last attempt.
     #[must_use]
     pub fn new(members: Vec<Name>, error: Option<String>) -> Self {
-        UpgradeStatus { members, error }
+        UpgradeStatus { members, error, ..Self::default() }
     }
 }
 

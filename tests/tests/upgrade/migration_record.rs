@@ -29,6 +29,19 @@ async fn an_edit_is_rejected_until_it_is_accepted_unless_it_changes_only_comment
 }
 
 #[tokio::test]
+async fn a_migration_waits_while_the_members_have_different_texts() {
+    let (mut first, mut second) = (bootstrap(&Release::of(&[PRICES])).await, Daemon::new("c2"));
+    install(&mut second, &Release::of(&[PRICES])).await.start_again().await;
+    let (token, address) = (microctl(&first, &["tokens", "add", "c2"]).await.done(), second.address().to_string());
+    microctl(&second, &["init", "c2", &address, "--token", token.trim()]).await.done();
+    install(&mut first, &Release::of(&[PRICES, CENTS])).await.spawn();
+    install(&mut second, &Release::of(&[PRICES, TAGS])).await.spawn();
+    status_says(&first, "different texts as migration 2").await;
+    install(&mut first, &Release::of(&[PRICES, TAGS])).await.start_again().await;
+    assert_eq!(first.sql("SELECT amount FROM prices").await, [[json!(5)]]);
+}
+
+#[tokio::test]
 async fn a_recorded_edit_stays_a_warning_until_it_is_accepted() {
     let mut daemon = bootstrap(&Release::of(&[PRICES, CENTS])).await;
     let mut release = Release::of(&[PRICES, TAGS, NOTES]);

@@ -255,6 +255,14 @@ impl Coordinator {
         if !upgrades.are_still_absent(&view).await? {
             return Ok(());
         }
+        // A restore repeats migrations that the cluster has had, and whose accepted texts may differ.
+        if !view.restore_epoch.awaits_migrations()
+            && let Some(difference) = upgrades.differing_migration(&view, &to).await
+        {
+            self.postponed = Some(Postponed { to, next: Instant::now() + SETTLE_PAUSE, backoff: BACKOFF });
+            upgrades.set_error(Some(difference));
+            return Ok(());
+        }
         let finally = if from.sqlite == to.sqlite {
             String::new()
         } else {
@@ -391,6 +399,21 @@ impl Upgrades {
             }
         }
         Ok(is_any_dropped)
+    }
+
+    /// Names a migration up to `to` of which a responding member has another text.
+    async fn differing_migration(&self, view: &VersionView, to: &Level) -> Option<String> {
+        let (mut own, later) = (self.migration_lists.pending(&view.cluster), self.migration_lists.pending(to));
+        own.retain(|key, _| !later.contains_key(key));
+        let others = view.counted().filter(|row| row.id != self.local.id && !own.is_empty());
+        let differences = fan_out::each(others, async |row: &members::MemberRow| {
+            let report = self.local.client(row.identity.address).timeout(ASK_TIMEOUT).daemon_status().await.ok()?;
+            let theirs = report.upgrade.or(report.coming_upgrade)?.migrations;
+            let (key, _) = own.iter().find(|(key, sum)| theirs.get(*key).is_some_and(|other| other != *sum))?;
+            let (one, other, key) = (&self.local.name, &row.identity.name, key.trim_start_matches('/'));
+            Some(format!("{one} and {other} have different texts as migration {key}; install the same release on both"))
+        });
+        differences.await.into_values().next()
     }
 
     /// Asks the leader why it cannot apply the updates.

@@ -160,6 +160,9 @@ pub(super) async fn status(sources: &Sources, state: &State, node: &Node) -> Res
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check(Replica::Serving).err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
+    for upgrade in report.upgrade.iter_mut().chain(&mut report.coming_upgrade) {
+        upgrade.migrations = node.upgrades.migration_lists.pending(&node.upgrades.cluster());
+    }
     report.declaration_differences = node.upgrades.declaration_differences().await?;
     let addresses = state.servers();
     for (name, reason) in node.config.closed_servers() {

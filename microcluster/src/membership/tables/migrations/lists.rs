@@ -37,6 +37,14 @@ impl MigrationLists {
         MigrationLists(lists.map(|(module, list)| (module, listed(list))).collect())
     }
 
+    /// The checksums of the scripts after `level` without their comments, by `MODULE/NUMBER`.
+    pub fn pending(&self, level: &Level) -> BTreeMap<String, String> {
+        let all = self.0.iter().flat_map(|(module, list)| list.iter().map(move |listed| (module, listed)));
+        all.filter(|(module, listed)| listed.number() > version(level, module) && !listed.is_squash())
+            .filter_map(|(module, listed)| Some((format!("{module}/{}", listed.number()), listed.code_checksum()?)))
+            .collect()
+    }
+
     /// Whether these migrations can stop at `level`, which they cannot within a squashed range.
     pub fn can_reach(&self, level: &Level) -> bool {
         !self.0.iter().any(|(module, list)| list.iter().any(|listed| listed.is_split_by(version(level, module))))
