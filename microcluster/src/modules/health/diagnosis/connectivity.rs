@@ -110,6 +110,10 @@ pub(super) fn of_member(
         }
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
         _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),
+        // It may be running, and then only the new version gives its vote back.
+        _ if !has_quorum(survey) && report.is_left_behind && report.role == Role::Voter => {
+            other_side.is_safe_to_start(report).then_some(Problem::LeftBehind { member })
+        }
         _ if !has_quorum(survey) => None,
         _ if is_leader_failing && report.is_left_behind => Some(Problem::LeftBehind { member }),
         _ if is_leader_failing => Some(Problem::Unresponsive { member }),
@@ -188,6 +192,13 @@ mod tests {
         // A leader whose probe has failed reports no links.
         survey.probe_mut("c2").links.clear();
         assert_eq!(found(&survey), [Problem::UnresponsiveHere { member: "c3".into() }]);
+    }
+
+    #[test]
+    fn an_outage_names_the_voter_that_needs_the_new_version() {
+        let mut survey = Survey::example("c1", &["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
+        (survey.report.quorum, survey.members[2].is_left_behind) = (false, true);
+        assert!(diagnosis::of(&survey, Timestamp::now()).contains(&Problem::LeftBehind { member: "c3".into() }));
     }
 
     #[test]
