@@ -481,7 +481,11 @@ impl State {
         status.name = member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string());
         status.address = member.map(|(_, address)| address);
         status.version.clone_from(&self.settings().version);
-        status.ready = self.member().is_ok() && self.check(Need::Started).is_ok() && !self.stopping().is_cancelled();
+        let is_rejected = self.node().is_ok_and(|node| node.upgrades.is_rejected());
+        status.ready = self.member().is_ok()
+            && !is_rejected
+            && self.check(Need::Started).is_ok()
+            && !self.stopping().is_cancelled();
         status.extensions = self.extensions();
         status
     }

@@ -276,6 +276,11 @@ impl Upgrades {
         Ok(standing)
     }
 
+    /// Whether this member's migrations contradict the applied ones.
+    pub fn is_rejected(&self) -> bool {
+        matches!(*self.standing.borrow(), Standing::Mismatch(_))
+    }
+
     /// Whether a migration has failed, or this member's migrations differ from the cluster's.
     pub fn is_stuck(&self) -> bool {
         match &*self.standing.borrow() {

@@ -70,6 +70,17 @@ async fn the_move_of_an_edited_migration_is_recognised_without_an_upgrade_betwee
 }
 
 #[tokio::test]
+async fn the_check_fails_on_a_rejected_member() {
+    let (first, mut second) = (bootstrap(&Release::of(&[PRICES, CENTS])).await, Daemon::new("c2"));
+    install(&mut second, &Release::of(&[PRICES, CENTS])).await.start_again().await;
+    let (token, address) = (microctl(&first, &["tokens", "add", "c2"]).await.done(), second.address().to_string());
+    microctl(&second, &["init", "c2", &address, "--token", token.trim()]).await.done();
+    install(&mut second, &Release::of(&[PRICES, TAGS])).await.spawn();
+    status_says(&second, "another text as migration 2").await;
+    assert_has(&microctl(&second, &["cluster", "upgrade", "--check"]).await.failed(), &["the upgrade is failing"]);
+}
+
+#[tokio::test]
 async fn a_backup_brings_its_record_or_is_rejected_with_a_way_out() {
     let source = bootstrap(&Release::of(&[PRICES, CENTS])).await;
     let (file, mut daemon) = (backup(&source).await, bootstrap(&Release::of(&[PRICES, TAGS])).await);

@@ -88,7 +88,7 @@ impl Arguments {
             let status = if report.blocked_by.is_empty() { None } else { Some(client.daemon_status().await?) };
             advise(&sentences(&report, status.as_ref()))?;
         }
-        if let (Some(error), Some(_)) = (&report.error, self.wait) {
+        if let Some(error) = report.error.as_ref().filter(|_| self.wait.is_some() || self.check) {
             bail!("the upgrade is failing: {error}");
         }
         if let Some(risk) = risk(&report).filter(|_| !self.check) {
