@@ -43,6 +43,8 @@ pub(super) struct RecordTransfer {
     has_user_ids: bool,
     /// The keys of the SQL route.
     sql_keys: KeyedWrites,
+    /// The ID ranges of those keys, if the cluster inherits them.
+    inherited_keys: Option<Vec<(i64, i64)>>,
 }
 
 impl RecordTransfer {
@@ -57,6 +59,7 @@ impl RecordTransfer {
             copied: None,
             has_user_ids: false,
             sql_keys: KeyedWrites::default(),
+            inherited_keys: None,
         }
     }
 
@@ -73,9 +76,18 @@ impl RecordTransfer {
         if self.keeps_users {
             file.execute_batch(&format!(
                 "CREATE TABLE {prefix}_users AS \
-                 SELECT name, id FROM core_cluster_users LEFT JOIN core_cluster_user_ids USING (name)"
+                 SELECT name, id FROM core_cluster_users LEFT JOIN core_cluster_user_ids USING (name) \
+                 UNION ALL SELECT '', seq FROM sqlite_sequence WHERE name = 'core_cluster_user_ids'"
             ))?;
             self.has_user_ids = true;
+            if self.origin == Origin::Predecessor && has_table(file, KeyedWrites::TABLE)? {
+                let keys = KeyedWrites::TABLE;
+                file.execute_batch(&format!(
+                    "CREATE TABLE {prefix}_sql (id INTEGER PRIMARY KEY, name, number, statements, at, outcome);
+                     INSERT INTO {prefix}_sql SELECT id, name, number, statements, at, outcome FROM {keys}"
+                ))?;
+                self.inherited_keys = Some(id_ranges(file, keys)?);
+            }
         }
         if !has_table(file, TABLE)? {
             return Ok(());
@@ -135,6 +147,15 @@ impl RecordTransfer {
             }
             statements.push(Statement::new(format!("DROP TABLE {prefix}_records")));
         }
+        if let Some(ranges) = &self.inherited_keys {
+            let (keys, columns) = (KeyedWrites::TABLE, "name, number, statements, at, outcome");
+            let sql = format!(
+                "INSERT OR IGNORE INTO {keys} ({columns}) SELECT {columns} FROM {prefix}_sql \
+                 WHERE id BETWEEN ?1 AND ?2 ORDER BY id"
+            );
+            statements.extend(for_each(ranges, sql));
+            statements.push(Statement::new(format!("DROP TABLE {prefix}_sql")));
+        }
         if self.has_user_ids {
             statements.extend(user_ids(&format!("{prefix}_users")).map(Statement::new));
         }
@@ -169,7 +190,8 @@ impl RecordTransfer {
     }
 }
 
-/// Replaces the new IDs that a trigger has given the restored users by those in the table `users`.
+/// Replaces the new IDs that a trigger has given the restored users by those in the table `users`. Its row without a
+/// name has the highest ID ever given, so that a removed user's namesake inherits no keys.
 fn user_ids(users: &str) -> [String; 6] {
     const IDS: &str = "core_cluster_user_ids";
     [
@@ -178,7 +200,7 @@ fn user_ids(users: &str) -> [String; 6] {
         format!("INSERT OR IGNORE INTO {IDS} (id, name) SELECT max(id), '' FROM {users}"),
         format!("DELETE FROM {IDS} WHERE name = ''"),
         format!("REPLACE INTO {IDS} (name) SELECT name FROM {IDS} WHERE id IN (SELECT id FROM {users})"),
-        format!("INSERT INTO {IDS} (id, name) SELECT id, name FROM {users} WHERE id IS NOT NULL"),
+        format!("INSERT INTO {IDS} (id, name) SELECT id, name FROM {users} WHERE id IS NOT NULL AND name <> ''"),
         format!("DROP TABLE {users}"),
     ]
 }
@@ -256,6 +278,18 @@ mod tests {
             assert_eq!(list(&new, "owner", TABLE), owners);
             assert_eq!(list(&new, "name || '#' || id", "core_cluster_user_ids"), ids);
         }
+    }
+
+    #[test]
+    fn kept_users_keep_their_sql_keys_and_no_namesake_inherits_them() {
+        let script = "INSERT INTO core_cluster_users VALUES ('alice', ''), ('bob', ''), ('gone', '');
+                      DELETE FROM core_cluster_users WHERE name <> 'alice';
+                      INSERT INTO core_cluster_idempotency_keys VALUES (7, x'01', NULL, 1, 1, x'00')";
+        let (file, new) = (cluster(23, script), cluster(23, ""));
+        restore(&file, &new, Origin::Predecessor, true);
+        assert_eq!(list(&new, "hex(name)", KeyedWrites::TABLE), "01");
+        new.execute_batch("INSERT INTO core_cluster_users VALUES ('bob', '')").unwrap();
+        assert_eq!(list(&new, "name || '#' || id", "core_cluster_user_ids"), "alice#1, bob#4");
     }
 
     #[test]
