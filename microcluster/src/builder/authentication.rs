@@ -43,7 +43,8 @@ impl Builder {
     /// [revokes](crate::Revocation) the request, and so does a duration of 24 hours.
     ///
     /// Only the first run's writes are committed. In a repetition, each write or transaction runs and is rolled back.
-    /// Redeem a nonce in a check with [`Access::once`](crate::Access::once), because a repetition would find it used.
+    /// Redeem a nonce, or spend a quota, in a check with [`Access::once`](crate::Access::once), because a repetition
+    /// would find it used up.
     ///
     /// While the member starts, moves or is rebuilt, the function does not run, and its clients get 503.
     #[doc(alias = "OnAuthenticate")]

@@ -72,8 +72,8 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// missed a revocation grants nothing by catching up. The application's own checks run again if a table that they have
 /// used has changed, and every 3 seconds.
 ///
-/// After its member has moved or was rebuilt, a request continues if its caller still has access. When the member
-/// leaves its cluster, all requests are revoked.
+/// After its member has moved or was rebuilt, a request continues if its caller still has access, but needs new
+/// database handles. When the member leaves its cluster, all requests are revoked.
 ///
 /// Work that a handler moves to another task is covered once it runs in [`Revocation::guard`]:
 ///
@@ -439,7 +439,7 @@ impl From<Denial> for End {
 
 fn rejection(end: End) -> Error {
     match end {
-        End::Revoked => invalid("the user's credential was revoked or has expired"),
+        End::Revoked => invalid("the user's credential was revoked or has expired, or the user's groups have changed"),
         End::Removed => {
             Error::forbidden("the calling member was removed from the cluster, or has renewed its certificate")
         }

@@ -91,7 +91,7 @@ impl End {
             End::Stop => (1001, "the daemon is shutting down"),
             End::Unready => (1001, "this member is not ready; connect to another one"),
             End::Removed => (1008, "the member was removed from the cluster"),
-            End::Revoked => (1008, "the credential was revoked or has expired"),
+            End::Revoked => (1008, "the credential was revoked or has expired, or the user's groups have changed"),
             End::Forbidden => (1008, "the client's access was revoked"),
             End::Unconfirmed => (1001, "this member cannot confirm the client's access; connect to another one"),
             End::Failed => (1011, "internal error; see the daemon's log for details"),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const CAUSE: &str = "credential was revoked or has expired";
+const CAUSE: &str = "credential was revoked or has expired, or its groups changed";
 
 #[tokio::test]
 async fn a_request_is_interrupted_only_if_the_expiry_stops_a_write() {

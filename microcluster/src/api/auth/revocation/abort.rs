@@ -63,7 +63,7 @@ impl Revocation {
         Some(match self.0.end.get() {
             // The writes have yielded to a revocation that is not committed, and the handler has recovered.
             None if status.is_success() && !self.has_ended() => return None,
-            None | Some(End::Revoked) => "its caller's credential was revoked or has expired",
+            None | Some(End::Revoked) => "its caller's credential was revoked or has expired, or its groups changed",
             Some(End::Removed) => "the calling member was removed",
             Some(End::Unconfirmed) => "its caller's access could not be confirmed",
             Some(_) => "its caller lost a permission, or cancelled it",
