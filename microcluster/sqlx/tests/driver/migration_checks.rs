@@ -55,6 +55,10 @@ async fn the_start_fails_and_names_the_migration() {
         let error = release(&cluster, schema, "SELECT 1").await.unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
+    let cascade = "CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE q (p REFERENCES p ON DELETE CASCADE);
+        INSERT INTO p VALUES (1); INSERT INTO q VALUES (1); DROP TABLE p";
+    let error = release(&cluster, then(cascade.into()), "SELECT 1").await.unwrap_err();
+    assert!(error.contains("DROP TABLE p would") && !error.contains(", line "), "{error}");
     let lenient = schema_with(&folder(&[A, EDITED]), SchemaOptions::default().allow_mismatch(true));
     release(&cluster, lenient, "SELECT * FROM a, c").await.unwrap();
 }

@@ -23,10 +23,12 @@ pub(super) fn in_script(mut error: Error, steps: &[SchemaUpdate], first_line: us
             start + step.internal().text().unwrap_or_default().matches('\n').count() + UPDATE_END.matches('\n').count();
         if let Some(name) = step.name.as_ref().filter(|_| (start..end).contains(&line)) {
             *message = format!("migration {name}, line {}: {reason}", line - start + 1);
-            break;
+            return error;
         }
         start = end;
     }
+    // One of the cluster's own statements has failed, whose position means nothing to the application.
+    *message = reason.to_owned();
     error
 }
 
