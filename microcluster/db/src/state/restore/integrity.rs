@@ -22,6 +22,13 @@ pub(super) fn check(
     is_from_cluster: bool,
 ) -> Result<Vec<String>, ApplicationFileError> {
     let ((mut connection, mut findings), mut warnings) = (open_and_check(path)?, Vec::new());
+    // Another program computes `ln()` and similar functions with its C library, whose last bits differ from ours.
+    if findings.suspicion().is_some_and(|reason| !is_from_cluster && reason.contains("imprecise floating-point"))
+        && outcome(connection.execute_batch("REINDEX EXPRESSIONS"))?.is_ok()
+    {
+        drop(connection);
+        (connection, findings) = open_and_check(path)?;
+    }
     if let Some(reason) = findings.suspicion().filter(|_| is_from_cluster) {
         drop(connection);
         warnings.push(format!("{reason}, so the affected indexes were rebuilt"));
