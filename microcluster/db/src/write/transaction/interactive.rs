@@ -348,7 +348,10 @@ impl AsyncSavepoint<'_> {
     /// Undoes the statements.
     pub async fn rollback(self) -> Result<(), Error> {
         let id = self.id;
-        self.call(0, move |run| run.end_savepoint(id, false)).await
+        self.call(0, move |run| run.end_savepoint(id, false)).await?;
+        // Nothing is left to roll back.
+        std::mem::forget(self);
+        Ok(())
     }
 }
 
