@@ -91,8 +91,9 @@ impl CoreShared {
 
     /// Removes the files that belong to the cluster.
     pub(super) async fn forget(&self) -> Result<(), Halt> {
-        let dir = self.state.dir().clone();
-        let removed = blocking("reset", move || dir.reset()).await?;
+        let state = self.state.clone();
+        let removed =
+            blocking("reset", move || state.dir().reset().and_then(|()| state.server_addresses().load())).await?;
         let failed = Fatal::new("cannot remove the remaining cluster files from the state directory");
         removed.map_err(|e| failed.caused_by(e).into())
     }

@@ -76,6 +76,7 @@ impl StateDir {
             self.keep_databases()?;
         }
         let _locked = self.lock_key_pairs();
+        self.keep_server_addresses()?;
         remove_file(&self.daemon_config())?;
         test_breakpoints::reached("configuration removed", &self.path);
         remove_file(&self.join_record())?;
@@ -113,6 +114,16 @@ impl StateDir {
         sync_directory(&self.path)?;
         remove_file(&marker)?;
         sync_directory(&self.path)
+    }
+
+    /// The addresses of the servers belong to the machine. An unreadable configuration must not prevent a reset.
+    fn keep_server_addresses(&self) -> Result<(), FileError> {
+        let text = read_file(&self.daemon_config()).ok().flatten();
+        let config = text.and_then(|text| crate::yaml::from_str::<crate::config::MemberConfig>(&text).ok());
+        let Some(config) = config.filter(|config| !config.servers.is_empty()) else { return Ok(()) };
+        let path = self.pre_init_servers();
+        let text = crate::yaml::to_string(&config.servers).map_err(std::io::Error::other);
+        write_file(&path, text.map_err(failed("write", &path))?.as_bytes(), MODE_PUBLIC)
     }
 
     /// Moves the database out of the reach of every reset. A corrupt one is moved, too, because it may have data that

@@ -61,6 +61,18 @@ async fn a_server_whose_port_is_taken_is_moved_before_a_bootstrap_and_before_a_j
 }
 
 #[tokio::test]
+async fn a_removed_member_keeps_the_addresses_of_its_servers() {
+    let [address] = distinct_addresses();
+    let cluster = Cluster::start(2, |builder| builder.server("api", microcluster::Server::without_address())).await;
+    let (first, second) = (cluster.member(0), cluster.member(1));
+    microctl(second, &format!("servers set api={address}")).await.done();
+    microctl(first, "cluster remove n2 --keep-rows").await.done();
+    let token = microctl(first, "tokens add n2").await.done();
+    microctl(second, &format!("init n2 {} --token {}", second.address(), token.trim())).await.done();
+    assert!(microctl(second, "servers list").await.done().contains(&address.to_string()));
+}
+
+#[tokio::test]
 async fn pre_init_servers_are_verified_moved_and_renewed_without_a_cluster() {
     let [core, api, web, api_moved, web_moved] = distinct_addresses();
     let mut cluster = Cluster::start(0, move |builder| {
