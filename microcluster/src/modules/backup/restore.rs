@@ -109,7 +109,10 @@ pub(crate) enum RestoreError {
     Schema(String),
     #[error("cannot read the file: {0}")]
     Copy(rusqlite::Error),
-    #[error("the file's missing migrations fail: {reason}; correct its rows or its schema version")]
+    #[error(
+        "the file's missing migrations fail: {reason}; correct its rows or its schema version. For a backup, bootstrap \
+         with the release that made it, correct the rows with `microctl sql`, and then upgrade"
+    )]
     Migration { reason: String },
     #[error("the file does not fit this release: {conflict}. Nothing was changed. {way_out}")]
     Record { conflict: String, way_out: String },

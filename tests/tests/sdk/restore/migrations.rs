@@ -112,6 +112,18 @@ async fn a_backup_whose_migration_fails_warns_and_can_be_corrected() {
 }
 
 #[tokio::test]
+async fn a_new_cluster_from_a_backup_whose_migration_fails_names_the_way_out() {
+    let backup = backup_of_first_release("('twice', 5), ('twice', 5)").await;
+    let mut cluster = Cluster::start(0, |builder| builder.schema([LEASES, MILLISECONDS])).await;
+    let member = cluster.add_uninitialised().await;
+    let (path, address) = (member.dir().join("source"), member.address().to_string());
+    std::fs::write(&path, backup).unwrap();
+    let init = ["init", "n1", &address, "--bootstrap", "--restore", path.to_str().unwrap()];
+    let error = crate::lifecycle::journal::microctl_at(member.dir(), &init).await.failed();
+    assert!(error.contains("the release that made it"), "{error}");
+}
+
+#[tokio::test]
 async fn a_failed_restore_leaves_the_undo_of_the_one_before_it() {
     let cluster = Cluster::start(2, |builder| builder.schema([LEASES, MILLISECONDS])).await;
     let member = cluster.member(0);
