@@ -43,7 +43,10 @@ impl Upgrades {
         let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
         let member = |row| member(&view, row, &target, &statuses, leader == Some(row.id));
         let critical = assessment.as_ref().map(|it| it.critical_voters()).unwrap_or_default();
-        let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect(), &critical);
+        let mut members: Vec<UpgradeMember> = view.rows.iter().map(member).collect();
+        // A member that has started stays `ready` while restored tables wait for their migrations.
+        members.iter_mut().for_each(|member| member.serves &= !view.restore_epoch.awaits_migrations());
+        let mut report = report(&view.cluster, &target, members, &critical);
         let left_out = view.rows.iter().zip(&report.members).filter(|(_, member)| member.is_left_out);
         let old = report.members.iter().filter(|member| !member.is_upgraded && !member.is_left_out);
         let last = report.next.as_ref().filter(|_| old.count() == 1);

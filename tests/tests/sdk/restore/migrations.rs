@@ -97,6 +97,7 @@ async fn a_backup_whose_migration_fails_warns_and_can_be_corrected() {
     assert!(report.warnings.iter().any(|it| it.contains("UNIQUE") && it.contains("restore --undo")), "{report:?}");
     let advice = member.state().database().err().unwrap().to_string();
     assert!(advice.contains("restore --undo") && !advice.contains("roll back"), "{advice}");
+    assert!(member.client().upgrade_report().await.unwrap().members.iter().all(|member| !member.serves));
 
     let until = async {
         eventually("the application reads", async || {
