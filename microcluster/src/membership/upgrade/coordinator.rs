@@ -279,6 +279,7 @@ impl Coordinator {
         let is_repeated = to.updates() <= upgrades.system_db.read(Consistency::Local, settings::migrations_had).await?;
         let updates = upgrades.updates(from.clone(), to.clone());
         let upgrade = Upgrade { unless: &unless, finally: &finally, is_repeated, ..updates };
+        let begun = Instant::now();
         match upgrades.upgrade_with_jumps(upgrade).await {
             Ok(is_applied) => {
                 self.postponed = None;
@@ -299,7 +300,10 @@ impl Coordinator {
                 let e =
                     divergence.map_or_else(|| e.to_string(), |it| format!("the leader has diverged: {}", it.reason));
                 let now = Instant::now();
-                let failed = Postponed::again(self.postponed.take(), to.clone(), now);
+                let mut failed = Postponed::again(self.postponed.take(), to.clone(), now);
+                if view.restore_epoch.awaits_migrations() {
+                    failed.shorten_for_outage(begun, now);
+                }
                 let again_in = failed.next - now;
                 tracing::error!(%from, %to, error = %e, ?again_in, "an upgrade cannot be applied");
                 self.postponed = Some(failed);
@@ -312,6 +316,11 @@ impl Coordinator {
 }
 
 impl Postponed {
+    /// While no member serves, only the operator's corrections need the pause. They get at least half of the time.
+    fn shorten_for_outage(&mut self, begun: Instant, now: Instant) {
+        self.next = self.next.min(now + INTERVAL.max(now - begun));
+    }
+
     /// Doubles the pause after each failure of the same update.
     fn again(before: Option<Postponed>, to: Level, now: Instant) -> Postponed {
         let mut backoff = before.filter(|update| update.to == to).map_or(BACKOFF, |update| update.backoff);
@@ -471,6 +480,17 @@ mod tests {
         for _ in 0..5 {
             upgrades.standing.send_replace(Standing::Waits(WaitsForUpgrade::default()));
             eventually("the member serves", async || upgrades.check(Replica::Serving).map_err(|_| "it waits")).await;
+        }
+    }
+
+    #[test]
+    fn an_outage_limits_the_pause_to_the_time_of_an_attempt() {
+        let begun = Instant::now();
+        for (attempt, pause) in [(1, 10), (60, 60), (900, 600)] {
+            let now = begun + Duration::from_secs(attempt);
+            let mut failed = Postponed { to: Level::default(), next: now + Duration::from_mins(10), backoff: BACKOFF };
+            failed.shorten_for_outage(begun, now);
+            assert_eq!((failed.next - now).as_secs(), pause);
         }
     }
 
