@@ -150,7 +150,7 @@ fn each_conversion_is_reported() {
         ("a", ",a\n0,x\n1,y", "", "a: 'x' / 'y'", "Skipping the row numbers"),
         ("a, b AS (a + 1)", "a,b\n1,2", "", "a, b: 1 2", "generated column b"),
         ("a BOOLEAN", "a\nTRUE\nno\n1", "", "a BOOLEAN: 1 / 0 / 1", "\"TRUE\" on line 2 and 1 more as 1 or 0"),
-        ("a BOOLEAN", "a\nTRUE\n\"\"", "--as-is", "a BOOLEAN: 'TRUE' / ''", ""),
+        ("a BOOLEAN", "a\nTRUE\n\"\"", "--as-is", "a BOOLEAN: 'TRUE' / ''", "as text"),
         ("a INT", "a\n007", "", "a INT: 7", "\"007\" on line 2 as a number"),
         ("a INT", "a\n\"\"", "", "a INT: NULL", "as NULL"),
         ("a INT", "a\nNA\n\"5\"", "--null NA", "a INT: NULL / 5", ""),
