@@ -77,7 +77,9 @@ async fn the_check_fails_on_a_rejected_member() {
     microctl(&second, &["init", "c2", &address, "--token", token.trim()]).await.done();
     install(&mut second, &Release::of(&[PRICES, TAGS])).await.spawn();
     status_says(&second, "another text as migration 2").await;
-    assert_has(&microctl(&second, &["cluster", "upgrade", "--check"]).await.failed(), &["the upgrade is failing"]);
+    let check = microctl(&second, &["cluster", "upgrade", "--check"]).await;
+    assert!(check.code == Some(1) && check.stderr.contains("the upgrade is failing"), "{check:?}");
+    assert!(check.stdout.contains("| waits "), "{check:?}");
 }
 
 #[tokio::test]
