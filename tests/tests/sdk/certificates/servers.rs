@@ -7,6 +7,7 @@ use http::StatusCode;
 use microcluster::axum::routing::any;
 use microcluster::axum::{Router, serve};
 use microcluster::testing::{Cluster, eventually};
+use microcluster::{Endpoint, Resources, Server, action};
 use microcluster_client::{Address, Fingerprint, RenewedCertificate};
 use serde_json::{Value, json};
 
@@ -63,7 +64,11 @@ async fn a_server_whose_port_is_taken_is_moved_before_a_bootstrap_and_before_a_j
 #[tokio::test]
 async fn a_removed_member_keeps_the_addresses_of_its_servers() {
     let [address] = distinct_addresses();
-    let cluster = Cluster::start(2, |builder| builder.server("api", microcluster::Server::without_address())).await;
+    let api = || {
+        let hello = Endpoint::new("hello").get(action(async || "hello"));
+        Server::without_address().resources(Resources::at("").endpoint(hello))
+    };
+    let cluster = Cluster::start(2, move |builder| builder.server("api", api())).await;
     let (first, second) = (cluster.member(0), cluster.member(1));
     microctl(second, &format!("servers set api={address}")).await.done();
     microctl(first, "cluster remove n2 --keep-rows").await.done();

@@ -78,6 +78,8 @@ async fn the_rows_outlast_a_migration_that_fails_and_a_second_restore() {
     assert_eq!(keys(member, "shop_keys").await, [("61".to_owned(), true)]);
 
     for _ in 0..2 {
+        // A member that can undo the failing restore rejects the next one.
+        std::fs::remove_file(member.dir().join("database/state/replaced.done")).unwrap();
         member.client().restore(Cursor::new(backup.clone()), false).await.unwrap();
     }
     run(member, "DELETE FROM shop_uses").await;

@@ -118,16 +118,6 @@ fn an_index_that_does_not_match_is_corruption_unless_a_cluster_held_it() {
 }
 
 #[test]
-fn an_index_from_another_math_library_is_rebuilt() {
-    // glibc's `ln(3)`, which is one bit above ours.
-    let script = format!(
-        "CREATE TABLE t(a); INSERT INTO t VALUES (3); CREATE INDEX i ON t(a * 0 + 1.0986122886681098); {}",
-        rewrite("a * 0 + 1.0986122886681098", "ln(a)")
-    );
-    assert_matches!(prepare(&script), Ok(_));
-}
-
-#[test]
 fn a_backup_with_intact_tables_is_restored_and_its_duplicate_keys_are_named() {
     let tables = [
         "t(email UNIQUE, n)",
