@@ -156,7 +156,7 @@ fn each_conversion_is_reported() {
         ("a INT", "a\nNA\n\"5\"", "--null NA", "a INT: NULL / 5", ""),
         ("a TEXT", "a\nx'00'\n\"x'00'\"", "", "a TEXT: X'00' / 'x''00'''", "as a blob"),
         ("a DATE", "a\n2026-01-02\n0", "", "a DATE: '2026-01-02' / 0", ""),
-        ("a DECIMAL, b", "a;b\n1.234,50;x", "--decimal-comma", "a DECIMAL, b: 1234.5 'x'", ""),
+        ("a DECIMAL, b", "a;b\n1.234,50;x", "--decimal-comma", "a DECIMAL, b: 1234.5 'x'", "thousands"),
         ("", "a\n\"1,50\"\n2", "--decimal-comma", "a REAL: 1.5 / 2.0", ""),
         ("", "a\n\"1,5\"\n2", "--decimal-comma", "a REAL: 1.5 / 2.0", ""),
         ("", "a\n\"1,5\"", "--as-is", "a TEXT: '1,5'", "its numbers as strings"),
