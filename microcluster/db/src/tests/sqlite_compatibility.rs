@@ -474,7 +474,8 @@ async fn statements_with_parameters_of_their_own_are_one_transaction() {
 async fn a_text_of_thousands_of_statements_runs_or_is_rejected() {
     const ROWS: usize = 20_000;
     let cluster = Cluster::new(1).await;
-    let db = cluster.db(1);
+    // The deadline is not the subject, and an unoptimised build on a busy machine would miss it.
+    let db = cluster.db(1).with_timeout(Duration::from_mins(1));
     done(&db, "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)").await;
     let rows: String = (1..=ROWS).map(|row| format!("INSERT INTO t VALUES ({row}, 'name {row}');\n")).collect();
     let results = done(&db, &format!("-- exported rows\n{rows}")).await;

@@ -22,13 +22,6 @@ pub(super) fn check(
     is_from_cluster: bool,
 ) -> Result<Vec<String>, ApplicationFileError> {
     let ((mut connection, mut findings), mut warnings) = (open_and_check(path)?, Vec::new());
-    // Another program computes `ln()` and similar functions with its C library, whose last bits differ from ours.
-    if findings.suspicion().is_some_and(|reason| !is_from_cluster && reason.contains("imprecise floating-point"))
-        && outcome(connection.execute_batch("REINDEX EXPRESSIONS"))?.is_ok()
-    {
-        drop(connection);
-        (connection, findings) = open_and_check(path)?;
-    }
     if let Some(reason) = findings.suspicion().filter(|_| is_from_cluster) {
         drop(connection);
         warnings.push(format!("{reason}, so the affected indexes were rebuilt"));
@@ -47,7 +40,11 @@ pub(super) fn check(
         }));
     }
     if let Some(reason) = findings.warnings.first().filter(|_| !is_from_cluster) {
-        return Err(ApplicationFileError::Corrupt { reason: reason.clone() });
+        let mut reason = reason.clone();
+        if reason.contains("imprecise floating-point") {
+            reason += "; another math library may have built it, so restore the `.dump` of this file instead";
+        }
+        return Err(ApplicationFileError::Corrupt { reason });
     }
     warnings.extend(findings.warnings.iter().map(|problem| format!("SQLite's integrity check reports: {problem}")));
     connection.pragma_update(None, "ignore_check_constraints", false)?;

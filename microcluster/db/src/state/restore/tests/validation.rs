@@ -95,6 +95,16 @@ fn later_trouble_is_reported() {
 }
 
 #[test]
+fn an_index_from_another_math_library_gets_advice() {
+    // glibc's `ln(3)`, which is one bit above ours.
+    let script = format!(
+        "CREATE TABLE t(a); INSERT INTO t VALUES (3); CREATE INDEX i ON t(a * 0 + 1.0986122886681098); {}",
+        rewrite("a * 0 + 1.0986122886681098", "ln(a)")
+    );
+    assert_matches!(prepare(&script), Err(ApplicationFileError::Corrupt { reason }) if reason.contains("`.dump`"));
+}
+
+#[test]
 fn a_healthy_schema_has_no_warnings() {
     let script = "CREATE TABLE p(id INTEGER PRIMARY KEY, born CHECK (born <= date('now')), root AS (sqrt(id)));
         CREATE TABLE c(p REFERENCES p ON DELETE CASCADE); CREATE VIRTUAL TABLE f USING fts5(a);
