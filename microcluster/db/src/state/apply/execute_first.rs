@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::EntryPayload;
-use rusqlite::Connection;
 use tokio::time::Instant;
 
 use super::deferred_keys::DeferredKeys;
@@ -192,8 +191,6 @@ impl Applier {
         }
         let position = Position { last_applied: Some(log_id), ..self.position.clone() };
         self.sessions.save(&self.executor)?;
-        // No reader sees these frames before the commit, which then has only the position's page left to write.
-        self.executor.as_engine(Connection::cache_flush)?;
         write_position(&self.executor, &self.position, &position)?;
         self.pending = Some(Pending { command, position, completed });
         Ok(())
