@@ -55,13 +55,12 @@ async fn crash_during_full_backups(is_encrypted: bool) {
     ship(daemon, "one").await;
     assert_eq!(site.s3.keys("/full/")[0], good, "retention keeps the last complete backup");
 
-    // The leader dies with the server, and a new cluster has only the bucket.
+    // The leader dies, and a new cluster has only the bucket. The fault stays, because an upload may still arrive.
     daemon.kill();
-    site.s3.store().crashes_during = None;
-    let fragment = site.s3.keys("/full/").pop().unwrap();
     site.configure(daemon, &flags("1h"));
     daemon.start_again().await;
     ship(daemon, "two").await;
+    let fragment = site.s3.keys("/full/").pop().unwrap();
     let mut new = Daemon::new("n1");
     new.start_again().await;
     let address = new.address().to_string();
@@ -72,6 +71,7 @@ async fn crash_during_full_backups(is_encrypted: bool) {
     assert_eq!(notes(&new).await, notes(daemon).await);
 
     daemon.kill();
+    site.s3.store().crashes_during = None;
     site.configure(daemon, &flags("1s"));
     daemon.start_again().await;
     eventually("a complete backup has replaced the others", async || match site.s3.keys("/full/") {
