@@ -14,8 +14,17 @@ pub enum DurationError {
     TooLong,
 }
 
-/// The library knows more units, but would read `1M` as a month. Programs in Go write the small ones.
-const UNITS: [&str; 8] = ["ns", "us", "\u{b5}s", "ms", "s", "m", "h", "d"];
+/// The nanoseconds of each unit. Programs in Go write the small ones, and accept the micro sign and the Greek letter.
+const UNITS: [(&[&str], u64); 7] = [
+    (&["ns"], 1),
+    (&["us", "\u{b5}s", "\u{3bc}s"], 1_000),
+    (&["ms"], 1_000_000),
+    (&["s"], SECOND),
+    (&["m"], 60 * SECOND),
+    (&["h"], 3_600 * SECOND),
+    (&["d"], 86_400 * SECOND),
+];
+const SECOND: u64 = 1_000_000_000;
 /// The API counts nanoseconds in 64 bits.
 const DURATION_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 
@@ -28,9 +37,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    // Go accepts the Greek letter as well as the micro sign.
-    let text = text.replace('\u{3bc}', "\u{b5}");
-    let (mut rest, mut total) = (text.as_str(), Duration::ZERO);
+    let (mut rest, mut total) = (text, Duration::ZERO);
     loop {
         let after = rest.trim_start_matches(is_number).trim_start_matches(|c| !is_number(c));
         total = total.saturating_add(parse_term(&rest[..rest.len() - after.len()])?);
@@ -41,19 +48,17 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
-/// One number with its unit.
+/// One number with its unit, rounded down to nanoseconds.
 fn parse_term(term: &str) -> Result<Duration, DurationError> {
     let (number, unit) = term.split_at(term.find(|c| !is_number(c)).unwrap_or(term.len()));
-    match humantime::parse_duration(term) {
-        Ok(duration) if UNITS.contains(&unit) => Ok(duration),
-        // The library also reports this for a fraction that it would have to round, as in `0.333h`.
-        Err(humantime::DurationError::NumberOverflow) if UNITS.contains(&unit) => {
-            let unit = humantime::parse_duration(&format!("1{unit}")).map_err(|_| DurationError::Form)?;
-            let number: f64 = number.parse().map_err(|_| DurationError::Form)?;
-            Duration::try_from_secs_f64(number * unit.as_secs_f64()).map_err(|_| DurationError::TooLong)
-        }
-        _ => Err(DurationError::Form),
+    let (_, unit) = UNITS.into_iter().find(|(names, _)| names.contains(&unit)).ok_or(DurationError::Form)?;
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    if whole.is_empty() || fraction.is_empty() || fraction.contains('.') {
+        return Err(DurationError::Form);
     }
+    let fraction = fraction.bytes().rfold(0, |later, digit| (u64::from(digit - b'0') * unit + later) / 10);
+    let nanoseconds = whole.parse().ok().and_then(|whole| unit.checked_mul(whole)?.checked_add(fraction));
+    nanoseconds.map(Duration::from_nanos).ok_or(DurationError::TooLong)
 }
 
 fn is_number(character: char) -> bool {
