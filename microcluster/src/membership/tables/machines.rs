@@ -3,7 +3,7 @@
 //! The name identifies a machine, so its ID survives rebuilds and restores. Every write here can fire the application's
 //! triggers and fail, and its transaction must then not commit. Without the table, nothing is written.
 
-use microcluster_client::Name;
+use microcluster_client::{Name, sql};
 use rusqlite::Connection;
 
 use super::empty_schema::schema_alone;
@@ -91,7 +91,7 @@ pub(crate) fn check_migrations(schema: &[SchemaUpdate]) -> Result<(), &'static s
     let mut texts = schema[creator..].iter().filter_map(|update| update.internal().text());
     let rest = texts.next().and_then(|text| text.split_once(MACHINES_TABLE)).map_or("", |(_, rest)| rest);
     // The first migration has no rows to convert.
-    if creator > 0 && !rest.trim_matches([';', ' ', '\n']).is_empty() {
+    if creator > 0 && sql::statements(rest).next().is_some() {
         return Err("core_machines is empty until the migration with MACHINES_TABLE has ended; move the SQL after \
                     that text into the next migration");
     }
@@ -233,6 +233,14 @@ mod tests {
             let states = names(&db, "SELECT state FROM core_machines WHERE id = 1000001").unwrap();
             assert_eq!(states.first().map(String::as_str), expected, "{role}, {has_token}, {stored:?}");
             assert!(outdated(&db).unwrap().is_empty());
+        }
+    }
+
+    #[test]
+    fn only_a_statement_after_the_table_is_rejected() {
+        for (rest, is_accepted) in [("\r\n\t;", true), ("-- DROP TABLE a", true), ("/* Why. */ DROP TABLE a", false)] {
+            let schema = ["CREATE TABLE a (x)".to_owned(), format!("{MACHINES_TABLE}{rest}")].map(SchemaUpdate::from);
+            assert_eq!(check_migrations(&schema).is_ok(), is_accepted, "{rest:?}");
         }
     }
 
