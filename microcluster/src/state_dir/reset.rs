@@ -1,5 +1,6 @@
 //! Resets the state directory: removes the cluster's files, but keeps databases that may still be needed.
 
+use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -9,6 +10,7 @@ use super::files::{
     stems, sync_directory, write_file,
 };
 use super::{BACKUP, BACKUP_PREFIX, SERVER_TRUSTED, StateDir};
+use crate::config::MemberConfig;
 use crate::error::Chain;
 use crate::state_files;
 use crate::test_breakpoints;
@@ -118,8 +120,14 @@ impl StateDir {
 
     /// The addresses of the servers belong to the machine. An unreadable configuration must not prevent a reset.
     fn keep_server_addresses(&self) -> Result<(), FileError> {
-        let text = read_file(&self.daemon_config()).ok().flatten();
-        let config = text.and_then(|text| crate::yaml::from_str::<crate::config::MemberConfig>(&text).ok());
+        let config = || -> Result<Option<MemberConfig>, Box<dyn Error>> {
+            Ok(read_file(&self.daemon_config())?.map(|text| crate::yaml::from_str(&text)).transpose()?)
+        };
+        let config = config().unwrap_or_else(|error| {
+            let error = Chain(&*error);
+            tracing::warn!(%error, "cannot read daemon.yaml; repeat `microctl servers set` for additional servers");
+            None
+        });
         let Some(config) = config.filter(|config| !config.servers.is_empty()) else { return Ok(()) };
         let path = self.pre_init_servers();
         let text = crate::yaml::to_string(&config.servers).map_err(std::io::Error::other);
