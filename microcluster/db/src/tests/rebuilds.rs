@@ -146,7 +146,7 @@ fn nobody_sees_or_commits_the_cascade_of_a_drop() {
             ("DROP TABLE IF EXISTS temp.p".to_owned(), None),
         ];
         for (way, (sql, damaged)) in (0..5).flat_map(|way| cases.iter().map(move |case| (way, case))) {
-            // A batch has no savepoints. A caller that ignores the rejected copy goes on to drop the child itself.
+            // A batch has no savepoints. A caller that ignores the rejected copy then drops the child itself.
             if way == 1 && sql.contains("SAVEPOINT") || way == 3 && sql.ends_with(CHILD) {
                 continue;
             }

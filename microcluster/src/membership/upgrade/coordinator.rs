@@ -12,7 +12,8 @@ use super::Replica;
 use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, VersionView};
 use crate::db::{
-    self, AsInternal, Consistency, HeldTable, Level, NodeId, RestoreEpoch, Upgrade, Watch, level, level_in,
+    self, AsInternal, Consistency, HeldTable, Level, NodeId, ResponseTimeout, RestoreEpoch, Upgrade, Watch, level,
+    level_in,
 };
 use crate::membership::observation::fan_out;
 use crate::membership::tables::migrations::{self, MigrationRecord};
@@ -34,6 +35,8 @@ const SETTLE_PAUSE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for asking the leader why a migration fails.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for asking a responsive member for its migrations. It is long, because a late member counts as agreeing.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The advice that follows the error of a failed migration.
 pub(super) const ROLL_BACK: &str = "; roll back to the previous version, or install one with a corrected migration";
@@ -416,7 +419,9 @@ impl Upgrades {
         own.retain(|key, _| !later.contains_key(key));
         let others = view.counted().filter(|row| row.id != self.local.id && !own.is_empty());
         let differences = fan_out::each(others, async |row: &members::MemberRow| {
-            let report = self.local.client(row.identity.address).timeout(ASK_TIMEOUT).daemon_status().await.ok()?;
+            let client = self.local.client(row.identity.address).timeout(COMPARISON_TIMEOUT);
+            let report = self.local.while_responsive(row, ResponseTimeout::LONG_WORK, client.daemon_status());
+            let report = report.await?.ok()?;
             let theirs = report.upgrade.or(report.coming_upgrade)?.migrations;
             let (key, _) = own.iter().find(|(key, sum)| theirs.get(*key).is_some_and(|other| other != *sum))?;
             let (one, other, key) = (&self.local.name, &row.identity.name, key.trim_start_matches('/'));
