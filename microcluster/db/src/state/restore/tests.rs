@@ -156,7 +156,9 @@ fn tables_of_a_go_daemon_stay_out() {
         assert!(!kept.contains("schemas") && !kept.contains("members") && !kept.contains("secret"), "{kept}");
 
         let rejected = load("key", &of_go_daemon(prefix, &format!("REFERENCES {prefix}_cluster_members (id)")));
-        assert!(rejected.unwrap_err().contains("disks cannot have a foreign key to core_cluster_members"));
+        let message = rejected.unwrap_err();
+        assert!(message.contains("disks cannot have a foreign key to core_cluster_members"), "{message}");
+        assert!(message.contains("refer to core_machines"), "{message}");
     }
     let path = dir.path().join("other");
     load_sql("CREATE TABLE schemas(updated_at); CREATE TABLE internal_token_records(a)".as_bytes(), &path).unwrap();

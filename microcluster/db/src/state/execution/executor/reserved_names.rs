@@ -58,7 +58,7 @@ pub(crate) fn rejected_key(connection: &Connection, rules: Rules) -> rusqlite::R
     Ok(key.optional()?.map(|(table, parent)| {
         format!(
             "{table} cannot have a foreign key to {parent}: it would hold up the cluster's own changes; store the name \
-             alone, or refer to a table of the product with these names"
+             alone, or refer to core_machines, which the migration MACHINES_TABLE creates"
         )
     }))
 }
