@@ -1,5 +1,6 @@
 //! Users in an application: groups, the caller's identity, and closing open streams.
 
+mod changed_groups;
 mod forwarders;
 mod kept_users;
 mod lent_access;

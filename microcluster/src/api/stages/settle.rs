@@ -29,6 +29,11 @@ pub(super) async fn settle(exchange: &mut Exchange<'_>, access: Authorized, mut 
     {
         response = error.into_response();
     }
+    if response.status() == StatusCode::UNAUTHORIZED
+        && let Err(error) = Box::pin(revocation.confirm_revocation()).await
+    {
+        response = error.into_response();
+    }
     if revocation.is_revoked() || response.status() == StatusCode::REQUEST_TIMEOUT {
         unread.abandon();
     }

@@ -11,10 +11,11 @@ use futures_util::FutureExt;
 use hyper::body::Frame;
 
 use super::{GrantedAccess, Revocation};
+use crate::api::streams::websocket_close::End;
 use crate::db::{self, AccessCheck, AsInternal, Authorization, Consistency, Database, Denial};
 use crate::error::Error;
 use crate::node::Node;
-use crate::users::includes;
+use crate::users::{Credential, includes};
 
 /// How long a request that also works without a quorum waits for a read barrier.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +59,24 @@ impl Revocation {
             self.authorization().deny(Denial::Unconfirmed);
         }
         self.verdict()
+    }
+
+    /// Called before a 401, which clients treat as final. Fails with 503 if the credential is still valid, because a
+    /// lagging member may have admitted the request with the user's former groups.
+    pub(in crate::api) async fn confirm_revocation(&self) -> Result<(), Error> {
+        // A request that has passed a barrier had the current groups, and may have written.
+        let is_early = self.0.end.get() == Some(&End::Revoked) && !self.authorization().has_passed_barrier();
+        let credential = self.0.admission.credential.as_ref();
+        let stored = credential.filter(|it| is_early && Credential::is_stored(&it.user, it.fingerprint));
+        let Some(credential) = stored else { return Ok(()) };
+        let node = self.0.state.joined_node()?;
+        let find = || node.users.find_stored(credential.kind, credential.fingerprint);
+        // A revocation that this member knows needs no quorum.
+        if find().await?.is_none() {
+            return Ok(());
+        }
+        node.users.catch_up().await?;
+        find().await?.map_or(Ok(()), |_| Err(super::rejection(End::Unconfirmed)))
     }
 
     /// Fails if the access has been denied.
