@@ -191,7 +191,10 @@ async fn member_change(
     PathName(name): PathName,
     StrictBody(update): StrictBody<MemberUpdate>,
 ) -> Result<ApiResponse<Member>> {
-    state.node()?.update_labels(name.clone(), update).await?;
+    let node = state.node()?;
+    node.update_labels(name.clone(), update).await?;
+    // Before the response, so that `wait_for_job` covers the copy. The leader retries and reports a failure.
+    node.membership.sync_machines().await.ok();
     member_show(state, PathName(name)).await
 }
 
