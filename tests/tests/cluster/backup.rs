@@ -335,6 +335,27 @@ async fn a_restore_returns_although_the_leader_lacks_its_file() {
     cluster.members[leader].sql("SELECT a FROM t").await;
 }
 
+#[tokio::test]
+async fn an_undo_is_rejected_if_another_member_restores_meanwhile() {
+    let cluster = steppable_cluster(3).await;
+    let leader = cluster.leader().await;
+    let (leader, follower) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
+    let script =
+        |note| std::io::Cursor::new(format!("CREATE TABLE notes (text); INSERT INTO notes VALUES ('{note}');"));
+    leader.sql("CREATE TABLE notes (text); INSERT INTO notes VALUES ('live')").await;
+    follower.client().timeout(DEADLINE).restore(script("wrong"), false).await.unwrap();
+
+    let mut undo = Box::pin(microctl(follower, &["restore", "--undo"]));
+    until_held(&[follower], "restore prepared", &mut undo).await.expect("the follower prepares the undo");
+    leader.client().timeout(DEADLINE).restore(script("right"), false).await.unwrap();
+    follower.release();
+
+    let rejected = undo.await;
+    assert!(rejected.stderr.contains("another member has run a restore"), "{rejected:?}");
+    assert_eq!(notes(leader).await, [json!("right")]);
+    assert!(follower.dir().join("database/state/replaced.db").exists());
+}
+
 /// Each write is one of two rows with the same number, so a backup between two writes has pairs alone.
 #[tokio::test]
 async fn a_backup_of_a_busy_cluster_is_consistent() {

@@ -141,6 +141,11 @@ impl Internal<Database> {
         is_kept
     }
 
+    /// Removes the held state after a restore that the cluster has rejected.
+    pub fn release_held(&self) -> io::Result<()> {
+        state_file::remove(&self.state_dir().join(HELD))
+    }
+
     /// Removes the files that only a running restore needs, which would otherwise use disk space permanently.
     pub fn forget_unreplaced(&self) -> io::Result<()> {
         let held = self.state_dir().join(HELD);

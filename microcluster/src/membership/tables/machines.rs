@@ -30,7 +30,8 @@ use crate::db::{self, AsInternal, SchemaUpdate, SystemTables, Transaction};
 ///   removal fails with 409, also with `force`. `cluster remove --keep-rows` leaves the machine `absent` instead.
 /// - **A join adopts an existing row,** which stays `absent` until the join is complete. A failed join deletes only a
 ///   row that it has added.
-/// - **Nothing else deletes a row.** A restore brings the backup's rows, and the daemon then adds the newer members.
+/// - **Nothing else deletes a row.** A restore brings the backup's rows, and the daemon adds the newer members before
+///   the application sees them.
 /// - **The import of a Go daemon's dump** turns its members into machines, if the first migration contains this text.
 ///
 /// Only the first migration may continue after this text. Columns that you add need a default. The daemon recognises
@@ -120,6 +121,13 @@ pub(crate) fn with_first_rows(migration: SchemaUpdate) -> SchemaUpdate {
 /// The names of the machines that need a [`sync`].
 pub(crate) fn outdated(db: &Connection) -> rusqlite::Result<Vec<String>> {
     names(db, &format!("SELECT name FROM {CORRECTIONS} ORDER BY name"))
+}
+
+/// What the daemon has written to the rows, for a comparison. `None` without the table.
+pub(crate) fn contents(db: &Connection) -> rusqlite::Result<Option<String>> {
+    let sql = "SELECT json_group_array(json_array(name, state, address, failure_domain, labels) ORDER BY name)
+        FROM core_machines";
+    Ok(names(db, sql)?.pop())
 }
 
 /// The machines that are neither members nor joining.

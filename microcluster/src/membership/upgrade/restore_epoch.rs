@@ -1,4 +1,4 @@
-//! Finishes a restore whose file has lacked migrations.
+//! Finishes a restore whose file has lacked migrations, or has had other machines.
 
 use rusqlite::Connection;
 
@@ -22,6 +22,10 @@ impl Upgrades {
             return Ok(());
         }
         let is_last = view.due(&self.local.versions.level()).is_none();
+        if is_last {
+            // A row that the application rejects must not keep it from serving. The task for the machines reports it.
+            self.membership.sync_machines().await.ok();
+        }
         let put_back = move |db: &Connection| {
             let mut statements = Vec::new();
             for held in HeldTable::all(db)? {

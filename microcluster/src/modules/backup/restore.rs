@@ -10,6 +10,7 @@
 
 mod credentials;
 mod declarations;
+mod error;
 mod go_members;
 mod migration_record;
 mod numbers;
@@ -21,28 +22,24 @@ mod setup;
 mod topology;
 mod undo;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use http::StatusCode;
 use microcluster_client::{BackupDescription, RestoreOptions, RestoreReport};
 use rusqlite::Connection;
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::checksummed_archive::ArchiveError;
 use super::cluster_identity::ClusterIdentity;
 use super::early_unpack::Source;
 use super::file_version::FileVersion;
-use super::restore_source::SourceError;
 use super::{FileVersionSetting, Import};
 use crate::application::{Application, Credentials};
 use crate::db::{
     self, ApplicationFileError, AsInternal, Consistency, Counter, Level, PreparedFile, RestoreEpoch, RestoreParameters,
-    SnapshotError, SqlFileError, Statement, Value, keep_application_tables_after, level,
+    SnapshotError, Statement, Value, keep_application_tables_after, level,
 };
-use crate::error::{Chain, Error};
+use crate::error::Chain;
 use crate::membership::tables::migrations::MigrationRecord;
 use crate::membership::tables::pending_jumps::PendingJump;
 use crate::membership::tables::{machines, schema, settings, skipped_writes};
@@ -52,7 +49,7 @@ use crate::node::Node;
 use crate::repair::storage_probe::storage_fault;
 use crate::state::State;
 use crate::state_files;
-use crate::tasks::{TaskLost, blocking};
+use crate::tasks::blocking;
 use credentials::{Replaced, Rows, replace_rows};
 use numbers::{Clients, Numbers};
 use request_records::{Origin, RecordTransfer};
@@ -60,6 +57,7 @@ use revived_access::AccessRows;
 use schema_compatibility::{adopt_tables, check_recorded_version, schema_versions};
 use topology::Topology;
 
+pub(crate) use error::{RestoreError, is_disk_full};
 pub(crate) use undo::restore_replaced;
 
 /// The tables with the users, and with the certificate by which they recognise the cluster.
@@ -94,54 +92,6 @@ pub(crate) struct Restores {
     running: Mutex<()>,
 }
 
-/// Why the tables were not restored.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RestoreError {
-    #[error("another restore is running on this member; wait for it to finish")]
-    Running,
-    #[error("the file cannot be restored")]
-    Source(#[from] SourceError),
-    #[error("the file cannot be restored")]
-    Application(#[from] ApplicationFileError),
-    #[error("this member cannot store the restore file: {0}; repair its disk or free space on it, and try again")]
-    Storage(io::Error),
-    #[error("{0}")]
-    Schema(String),
-    #[error("cannot read the file: {0}")]
-    Copy(rusqlite::Error),
-    #[error(
-        "the file's missing migrations fail: {reason}; correct its rows or its schema version. For a backup, bootstrap \
-         with the release that made it, correct the rows with `microctl sql`, and then upgrade"
-    )]
-    Migration { reason: String },
-    #[error("the file does not fit this release: {conflict}. Nothing was changed. {way_out}")]
-    Record { conflict: String, way_out: String },
-    #[error(
-        "the file has tables of the module {modules}, which the daemons of this cluster lack; start all of them with \
-         it (microclusterd: --apiserver), and try again"
-    )]
-    Module { modules: String },
-    #[error("{0}")]
-    Access(String),
-    #[error(
-        "{problem}, so it would issue numbers again. Nothing was changed. Repeat the command with \
-         --accept-repeated-numbers, and then {remedy}"
-    )]
-    Numbers { problem: String, remedy: String },
-    #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
-    TooNew { found: Level, cluster: Level },
-    #[error("this member keeps no tables that the last restore has replaced{hint}")]
-    NothingReplaced { hint: String },
-    #[error("cannot read the tables that the last restore replaced")]
-    Replaced(#[from] SnapshotError),
-    #[error(transparent)]
-    Cluster(#[from] db::RestoreError),
-    #[error(transparent)]
-    Database(#[from] db::Error),
-    #[error(transparent)]
-    Lost(#[from] TaskLost),
-}
-
 /// Which credentials a restore takes from its file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Takeover {
@@ -171,6 +121,8 @@ pub(super) struct Versioning {
     pub keeps_members: bool,
     /// Whether it reverts a failed restore, whose tables nobody needs.
     pub is_rollback: bool,
+    /// The number of the cluster's last restore, if the caller has already relied on it.
+    pub previous_restore: Option<i64>,
 }
 
 impl Restores {
@@ -213,6 +165,7 @@ pub(crate) async fn restore(
         accepts_repeated_numbers: options.accepts_repeated_numbers,
         keeps_members: options.with_members,
         is_rollback: false,
+        previous_restore: None,
     };
     let fill = move |path: &Path| {
         let backup = source.write_to(path)?;
@@ -309,6 +262,10 @@ async fn replace_tables(
     versioning: Versioning,
     fill: Fill,
 ) -> Result<RestoreReport, RestoreError> {
+    let previous = match versioning.previous_restore {
+        Some(number) => number,
+        None => node.system_db.read(Consistency::Linearizable, undo::last_restore).await?,
+    };
     let file = node.system_db.internal().restore_file();
     let (path, db) = (file.path(), node.system_db.clone());
     let identity = ClusterIdentity::local(node).await;
@@ -421,11 +378,13 @@ async fn replace_tables(
     warnings.extend(replaced.warnings);
     then.extend(replaced.statements);
     then.extend(node.system_db.read(Consistency::Local, move |db| records.statements(db)).await?);
-    then.push(record(backup.as_ref(), is_rollback));
+    then.push(record(previous + 1, backup.as_ref(), is_rollback));
     // Undoing a restore would drop the writes of an application that serves the file's schema.
     let may_be_undone = schema_version.is_some() && !node.upgrades.is_stuck();
     let is_usable = !is_upgrading || is_bootstrap || !may_be_undone && node.upgrades.serves_at(&file_level);
-    then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations));
+    let is_serving = !is_upgrading && !is_bootstrap && !node.upgrades.awaits_import();
+    let awaits_machines = is_serving && has_other_machines(node, file.path()).await?;
+    then.push(RestoreEpoch::of_restore(!is_usable || replaced.awaits_migrations || awaits_machines));
     then.extend(backup.as_ref().and_then(|backup| skipped_writes::record(&backup.skipped_writes)));
     let is_others_dump = match dump {
         Some(dump) => !node.system_db.read(Consistency::Local, move |db| dump.is_of_cluster(db)).await?,
@@ -454,11 +413,19 @@ async fn replace_tables(
         node.reached(step);
     };
     let restore_parameters = RestoreParameters { file: 0, schema, counters, then };
-    let db::Restored { index, without_file } =
-        node.system_db.internal().restore(file, restore_parameters, reached).await.inspect_err(|_| {
-            // Otherwise the next start removes it.
-            let _ = node.system_db.internal().forget_unreplaced();
-        })?;
+    let restored = node.system_db.internal().restore(file, restore_parameters, reached).await;
+    if let Err(db::RestoreError::Database(error)) = &restored
+        && !matches!(error, db::Error::OutcomeUnknown { .. })
+        && node.system_db.read(Consistency::Linearizable, undo::last_restore).await.is_ok_and(|last| last != previous)
+    {
+        // The replaced tables stay, because they may be the only copy. After an error, the next start cleans up.
+        let _ = node.system_db.internal().release_held();
+        return Err(RestoreError::Overlap);
+    }
+    let db::Restored { index, without_file } = restored.inspect_err(|_| {
+        // Otherwise the next start removes it.
+        let _ = node.system_db.internal().forget_unreplaced();
+    })?;
     // Before the response, because the caller's next join token pins the installed certificate.
     if takeover == Takeover::Users
         && let Err(error) = node.certificates.install_everywhere(None).await
@@ -489,7 +456,19 @@ async fn replace_tables(
         let _ = node.system_db.internal().forget_unreplaced();
         false
     });
+    if awaits_machines {
+        // So that this member serves the caller's next request.
+        let _ = tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await;
+    }
     Ok(report)
+}
+
+/// Whether the file's `core_machines` needs a correction before the application acts on it.
+async fn has_other_machines(node: &Node, file: PathBuf) -> Result<bool, RestoreError> {
+    let restored = blocking("restored machines", move || machines::contents(&Connection::open(file)?)).await?;
+    // Unreadable rows must not prevent the restore.
+    let Ok(Some(restored)) = restored else { return Ok(false) };
+    Ok(Some(restored) != node.system_db.read(Consistency::Local, machines::contents).await.unwrap_or_default())
 }
 
 /// Writes the cluster's current credentials into the file. Also returns the access that the file then grants, and the
@@ -537,60 +516,14 @@ fn bounded(mut list: Vec<String>) -> Vec<String> {
 }
 
 /// Records the restore in its own log entry.
-fn record(backup: Option<&BackupDescription>, is_rollback: bool) -> Statement {
+fn record(number: i64, backup: Option<&BackupDescription>, is_rollback: bool) -> Statement {
     let (source, made_at) = match backup {
         Some(backup) => (format!("backup of {}", backup.made_by), Value::Text(backup.made_at.to_string())),
         None if is_rollback => (undo::ROLLBACK.to_owned(), Value::Null),
         None => ("SQLite file or SQL text".to_owned(), Value::Null),
     };
-    let sql = "INSERT INTO core_cluster_restores (at, source, made_at) \
-               VALUES (CAST(round(unixepoch('subsec') * 1000) AS INTEGER), ?1, ?2)";
-    Statement::new(sql).bind(source).bind(made_at)
-}
-
-impl From<RestoreError> for Error {
-    fn from(error: RestoreError) -> Error {
-        let message = Chain(&error).to_string();
-        match error {
-            RestoreError::Running | RestoreError::Access(_) | RestoreError::Numbers { .. } => Error::conflict(message),
-            RestoreError::Source(error) if is_disk_full(&error) => {
-                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
-            }
-            RestoreError::Application(ApplicationFileError::Space(SnapshotError::DiskFull { .. })) => {
-                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
-            }
-            RestoreError::Storage(error) if error.kind() == io::ErrorKind::StorageFull => {
-                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
-            }
-            RestoreError::Storage(_) => Error::internal(message),
-            RestoreError::Source(_)
-            | RestoreError::Application(_)
-            | RestoreError::Schema(_)
-            | RestoreError::Migration { .. } => Error::bad_request(message),
-            RestoreError::TooNew { .. } | RestoreError::Module { .. } | RestoreError::Record { .. } => {
-                Error::conflict(message)
-            }
-            RestoreError::NothingReplaced { .. } => Error::not_found(message),
-            RestoreError::Replaced(SnapshotError::Damaged { reason }) => Error::conflict(format!(
-                "the database that the last restore replaced is corrupt ({reason}); nothing was changed, restore a \
-                 backup instead"
-            )),
-            RestoreError::Replaced(SnapshotError::DiskFull { .. }) => {
-                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
-            }
-            RestoreError::Cluster(db::RestoreError::Members { .. }) => Error::unavailable(message),
-            RestoreError::Cluster(db::RestoreError::Database(error)) | RestoreError::Database(error) => error.into(),
-            other => Error::internal("the restore failed; see the daemon's log").caused_by(other),
-        }
-    }
-}
-
-pub(super) fn is_disk_full(error: &SourceError) -> bool {
-    match error {
-        SourceError::Space(SnapshotError::DiskFull { .. }) | SourceError::Sql(SqlFileError::Space(_)) => true,
-        SourceError::Copy(error) | SourceError::Archive(ArchiveError::Write(error)) => {
-            error.kind() == io::ErrorKind::StorageFull
-        }
-        _ => false,
-    }
+    // If another restore commits first, the primary key rejects this one on every member.
+    let sql = "INSERT INTO core_cluster_restores (number, at, source, made_at) \
+               VALUES (?1, CAST(round(unixepoch('subsec') * 1000) AS INTEGER), ?2, ?3)";
+    Statement::new(sql).bind(number).bind(source).bind(made_at)
 }

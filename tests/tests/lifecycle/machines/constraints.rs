@@ -1,13 +1,16 @@
 //! What the application's constraints and triggers on `core_machines` can prevent, and what they cannot.
 
+use std::io::Cursor;
+
 use cluster_tests::DEADLINE;
 use microcluster::MACHINES_TABLE;
+use microcluster::db::Consistency;
 use microcluster::testing::Cluster;
 use microcluster_client::{ChangeKind, MemberUpdate};
 use tokio::time::timeout;
 
-use super::{STATES, assert_conflict, execute, start, texts, wait_for_texts};
-use crate::lifecycle::journal::{join, names, remove, token};
+use super::{STATES, assert_conflict, backup, execute, start, texts, wait_for_texts};
+use crate::lifecycle::journal::{join, microctl_at, names, remove, token};
 
 const DISKS: &str = "CREATE TABLE disks (machine INTEGER PRIMARY KEY REFERENCES core_machines ON DELETE CASCADE)";
 const ADD_DISKS: &str = "INSERT INTO disks SELECT id FROM core_machines";
@@ -110,4 +113,39 @@ async fn an_own_table_of_that_name_is_left_alone() {
     assert_eq!(client.remove_cluster_member(&"n9".parse().unwrap(), false).await.unwrap_err().code(), Some(404));
     assert_eq!(texts(cluster.member(0), STATES).await, "n2=own n9=own");
     assert!(client.daemon_status().await.unwrap().absent_machines.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_never_shows_the_members_of_the_backup() {
+    let (mut cluster, _) = start(2, &[MACHINES_TABLE]).await;
+    let file = backup(cluster.member(0)).await;
+    cluster.add_uninitialised().await;
+    let (leader, joiner) = (cluster.member(0), cluster.member(2));
+    join(joiner, &token(leader, joiner).await).await.unwrap();
+    remove(leader, cluster.member(1), false).await;
+
+    let (client, database) = (leader.client(), leader.state().database().unwrap());
+    let mut watch = database.watch_rows(["core_machines"]);
+    let first_states = async {
+        loop {
+            watch.changed().await.unwrap();
+            let states = database.query_as::<String>(Consistency::Local, STATES, ()).await.unwrap_or_default();
+            if states.iter().any(|state| state.starts_with("n2")) {
+                return states.join(" ");
+            }
+        }
+    };
+    let (report, states) = tokio::join!(client.restore(Cursor::new(file), false), timeout(DEADLINE, first_states));
+    report.unwrap();
+    assert_eq!(states.unwrap(), "n1=member n2=absent n3=member");
+    assert!(leader.state().database().is_ok(), "the member serves once the restore has returned");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledged_label_is_in_the_row() {
+    let (cluster, _) = start(1, &[MACHINES_TABLE]).await;
+    for rack in ["a1", "a2", "a3"] {
+        microctl_at(cluster.member(0).dir(), &["cluster", "label", "n1", &format!("rack={rack}")]).await.done();
+        assert_eq!(texts(cluster.member(0), "SELECT labels ->> 'rack' FROM core_machines").await, rack);
+    }
 }

@@ -79,7 +79,9 @@ async fn revert(
     versioning: Versioning,
 ) -> Result<RestoreReport, RestoreError> {
     let db = node.system_db.clone();
-    let last = db.read(Consistency::Linearizable, last_effective_restore).await?;
+    let (last, previous) =
+        db.read(Consistency::Linearizable, |db| Ok((last_effective_restore(db)?, last_restore(db)?))).await?;
+    let versioning = Versioning { previous_restore: Some(previous), ..versioning };
     let fill = move |path: &Path| {
         let before = || Connection::open(path).and_then(|file| last_restore(&file)).map_err(RestoreError::Copy);
         // Another member may have run a restore since this one has kept its tables.
@@ -105,7 +107,7 @@ fn whereabouts(node: &Node, member: &str) -> String {
     }
 }
 
-fn last_restore(db: &Connection) -> rusqlite::Result<i64> {
+pub(super) fn last_restore(db: &Connection) -> rusqlite::Result<i64> {
     if !schema::has_table(db, "core_cluster_restores")? {
         return Ok(0);
     }
