@@ -346,7 +346,7 @@ async fn an_undo_is_rejected_if_another_member_restores_meanwhile() {
     follower.client().timeout(DEADLINE).restore(script("wrong"), false).await.unwrap();
 
     let mut undo = Box::pin(microctl(follower, &["restore", "--undo"]));
-    until_held(&[follower], "restore prepared", &mut undo).await.expect("the follower prepares the undo");
+    until_held(&[follower], "restore sent", &mut undo).await.expect("the follower sends the file");
     leader.client().timeout(DEADLINE).restore(script("right"), false).await.unwrap();
     follower.release();
 
