@@ -8,7 +8,7 @@ use std::path::Path;
 use rusqlite::{Connection, Row, Statement, params_from_iter};
 
 use super::{Database, RestoreError};
-use crate::entry::Error;
+use crate::entry::{Borrowed, Error};
 use crate::sql::identifier;
 use crate::state::dump::{columns, rowid_name};
 use crate::state::restore::Definition;
@@ -107,7 +107,7 @@ fn has_all_rows(before: &Connection, after: &Connection, table: &str) -> rusqlit
 
 /// Whether `lookup`, given the columns `key` of `row`, returns a row with exactly its `values`.
 fn finds(lookup: &mut Statement<'_>, key: &[usize], row: &Row<'_>, values: &[usize]) -> rusqlite::Result<bool> {
-    let key = key.iter().map(|&index| row.get_ref(index)).collect::<Result<Vec<_>, _>>()?;
+    let key = key.iter().map(|&index| row.get_ref(index).map(Borrowed)).collect::<Result<Vec<_>, _>>()?;
     let mut candidates = lookup.query(params_from_iter(key))?;
     while let Some(candidate) = candidates.next()? {
         if values.iter().all(|&index| candidate.get_ref(index) == row.get_ref(index)) {

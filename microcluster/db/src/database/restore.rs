@@ -101,7 +101,8 @@ impl Database {
             return Ok(without);
         }
         self.discard_everywhere(start.file).await;
-        let reasons: Vec<String> = without.iter().map(|(name, reason)| format!("{name}: {reason}")).collect();
+        let mut reasons: Vec<String> = without.iter().map(|(name, reason)| format!("{name}: {reason}")).collect();
+        reasons.extend(status.leader.is_none().then(|| "this member knows no leader; try again".to_owned()));
         Err(RestoreError::Members { reasons: reasons.join("; ") })
     }
 
