@@ -415,7 +415,7 @@ async fn replace_tables(
     let restore_parameters = RestoreParameters { file: 0, schema, counters, then };
     let restored = node.system_db.internal().restore(file, restore_parameters, reached).await;
     if let Err(db::RestoreError::Database(error)) = &restored
-        && !matches!(error, db::Error::OutcomeUnknown { .. })
+        && !matches!(error, db::Error::OutcomeUnknown { .. } | db::Error::ResultLost)
         && node.system_db.read(Consistency::Linearizable, undo::last_restore).await.is_ok_and(|last| last != previous)
     {
         // The replaced tables stay, because they may be the only copy. After an error, the next start cleans up.
